@@ -1,11 +1,11 @@
 //! The operations of the store: what each one does, returns and refuses.
 //!
-//! Only this file distinguishes the operations. Access rights, size limits and the rule that a transaction
-//! changes each key once follow from an operation's [`Effect`]. These enums are released and exhaustive, so a
-//! new operation is a [`Request`](super::Request).
+//! Access rights, size limits and the rule that a transaction changes each key once follow from an
+//! operation's [`Effect`]. These enums are released and exhaustive, so a new operation is a
+//! [`Request`](super::Request).
 
 use alloc::format;
-use alloc::string::{String, ToString as _};
+use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt;
 
@@ -17,7 +17,7 @@ use super::keys::{KeyValue, Keys, Listing, Page};
 use super::lease::LeaseId;
 use super::value::Value;
 use super::work::MAX_SCAN_WORK;
-use crate::types::{Level, LogIndex};
+use crate::types::LogIndex;
 
 /// An operation of a transaction. A new variant goes last: its position is the format of the log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -80,45 +80,6 @@ impl Operation {
             Operation::Get(listing) => Effect::Get(listing),
             Operation::Increment { key, .. } => Effect::Update { key, given: None },
             Operation::Transact(nested) => Effect::Transact(*nested),
-        }
-    }
-
-    /// Returns the value of a key after an update. `before` is `None` if the key does not exist.
-    ///
-    /// Every server must compute the same, so the result may depend on nothing else. If updates can make a
-    /// value ever longer, refuse them at a fixed length: the settings differ between servers.
-    pub(super) fn updated(&self, before: Option<&Value>) -> Result<Value, Refusal> {
-        match self {
-            Operation::Increment { key, by } => {
-                let number = before.map_or(Some(0), Value::whole_number);
-                let number = number.ok_or_else(|| Refusal::NoNumber(key.clone()))?;
-                let sum = number.checked_add(*by).ok_or_else(|| Refusal::OutOfRange(key.clone()))?;
-                Ok(Value::Json(sum.to_string().into()))
-            }
-            Operation::Set(_) | Operation::Delete { .. } | Operation::Get(_) | Operation::Transact(_) => {
-                unreachable!("only updates compute a value")
-            }
-        }
-    }
-
-    /// Returns the result of an update that has written `value`.
-    pub(super) fn update_result(&self, value: &Value, written: WrittenKey) -> OperationResult {
-        match self {
-            Operation::Increment { .. } => {
-                OperationResult::Incremented { value: value.whole_number().unwrap_or_default(), written }
-            }
-            _ => OperationResult::Set { written, previous: None },
-        }
-    }
-
-    /// Returns the level that introduced the operation. Below it, the cluster refuses the operation.
-    pub(super) fn level(&self) -> Level {
-        match self {
-            Operation::Set(_)
-            | Operation::Delete { .. }
-            | Operation::Get(_)
-            | Operation::Increment { .. }
-            | Operation::Transact(_) => Level::TRANSACTIONS,
         }
     }
 }
@@ -290,22 +251,5 @@ fn too_many_keys(max: u64) -> String {
         )
     } else {
         format!("more than {max} keys would be deleted at once: delete them in parts")
-    }
-}
-
-impl Refusal {
-    /// Returns the level that introduced the refusal. It may not be above that of the refused command.
-    pub(super) fn level(&self) -> Level {
-        match self {
-            Refusal::ChangedTwice(_)
-            | Refusal::NoNumber(_)
-            | Refusal::OutOfRange(_)
-            | Refusal::NoSuchKey(_)
-            | Refusal::NoSuchLease(_)
-            | Refusal::LeaseExists(_)
-            | Refusal::TooManyKeys { .. }
-            | Refusal::AnswerTooLong { .. } => Level::TRANSACTIONS,
-            Refusal::LeaseOfOthers(_) => Level::RIGHTS,
-        }
     }
 }

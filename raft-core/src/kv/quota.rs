@@ -81,13 +81,11 @@ impl Store {
     fn growth(&self, command: &Bytes) -> SizeIncrease {
         match CommandRef::decode(command) {
             Some(CommandRef::Set { key, .. }) => self.growth_by(key, command.len() as u64),
-            Some(CommandRef::Delete { .. }) => SizeIncrease::default(),
-            None => match Command::decode(command) {
-                Some(Command::Transact(transaction)) => self.growth_by_all(&transaction),
-                _ => Request::decode(command)
-                    .map(|request| self.growth_by_request(&request))
-                    .unwrap_or_default(),
-            },
+            None if let Some(Command::Transact(transaction)) = Command::decode(command) => {
+                self.growth_by_all(&transaction)
+            }
+            None if let Some(request) = Request::decode(command) => self.growth_by_request(&request),
+            Some(CommandRef::Delete { .. }) | None => SizeIncrease::default(),
         }
     }
 
@@ -150,11 +148,8 @@ impl Store {
             Effect::Set(Set { key, value: Some(value), .. }) => {
                 self.growth_by(key, (key.len() + value.len()) as u64 + KEY_OVERHEAD)
             }
-            Effect::Update { key, given } => {
-                let empty = key.len() as u64 + KEY_OVERHEAD;
-                let before = self.stored(key).map_or(empty, |stored| stored.len() as u64);
-                let joined = before + given.map_or(0, |given| given.len() as u64);
-                self.growth_by(key, joined.max(empty + MAX_NUMBER_LEN))
+            Effect::Update { key, .. } => {
+                self.growth_by(key, key.len() as u64 + KEY_OVERHEAD + MAX_NUMBER_LEN)
             }
             Effect::Transact(nested) => of_blocks[nested as usize],
             Effect::Set(_) | Effect::Delete { .. } | Effect::Get(_) => SizeIncrease::default(),

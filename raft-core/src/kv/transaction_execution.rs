@@ -1,8 +1,8 @@
 //! Executes transactions on the store.
 
 use alloc::collections::BTreeSet;
+use alloc::string::ToString as _;
 use alloc::vec::{self, Vec};
-use core::cmp::Ordering;
 
 use bytes::Bytes;
 
@@ -11,9 +11,9 @@ use super::execution::{Deletion, Job};
 use super::keys::{KeyValue, Keys, Listing, ListingContent};
 use super::lease::{Lease, LeaseId};
 use super::lease_permissions::AllowedPrefixes;
-use super::operation::{Attach, Effect, Operation, OperationResult, Refusal, Set, WrittenKey};
+use super::operation::{Attach, Operation, OperationResult, Refusal, Set, WrittenKey};
 use super::store::Store;
-use super::stored_item::StoredItem;
+use super::stored_item::{StoredItem, ValueRef};
 use super::transaction::{Block, Comparison, Condition, Operand, Transaction, TransactionResult};
 use super::value::Value;
 use super::work::{CHANGE_WORK, ScanBudget};
@@ -209,16 +209,16 @@ impl Store {
         let mut deleted = 0;
         let mut length = 0;
         for operation in operations(steps) {
-            match operation.effect() {
-                Effect::Set(set) => {
+            match operation {
+                Operation::Set(set) => {
                     self.check_set(set, limits, missing)?;
                     if set.previous {
                         length += self.stored(&set.key).map_or(0, StoredItem::len);
                     }
                     check_sizes(deleted, length)?;
                 }
-                Effect::Update { key, .. } => drop(self.updated(key, operation)?),
-                Effect::Delete { keys, previous } => {
+                Operation::Increment { key, by } => drop(self.incremented(key, *by)?),
+                Operation::Delete { keys, previous } => {
                     let twice = keys.bounds().and_then(|bounds| written.range::<[u8], _>(bounds).next());
                     if let Some(key) = twice {
                         return Err(Refusal::ChangedTwice(Bytes::copy_from_slice(key)));
@@ -226,11 +226,11 @@ impl Store {
                     for stored in self.select(keys) {
                         self.work.add(1);
                         deleted += 1;
-                        length += if previous { stored.len() } else { 0 };
+                        length += if *previous { stored.len() } else { 0 };
                         check_sizes(deleted, length)?;
                     }
                 }
-                Effect::Get(_) | Effect::Transact(_) => {}
+                Operation::Get(_) | Operation::Transact(_) => {}
             }
         }
         Ok(())
@@ -255,28 +255,29 @@ impl Store {
         }
     }
 
-    /// Returns the value that an update would give its key.
-    fn updated(&self, key: &[u8], update: &Operation) -> Result<Value, Refusal> {
-        update.updated(self.stored(key).map(|stored| stored.item().value).as_ref())
+    /// Returns the number that an increment would give its key.
+    fn incremented(&self, key: &Bytes, by: i64) -> Result<i64, Refusal> {
+        let number = self.stored(key).map_or(Some(0), |stored| stored.item().value.whole_number());
+        let number = number.ok_or_else(|| Refusal::NoNumber(key.clone()))?;
+        number.checked_add(by).ok_or_else(|| Refusal::OutOfRange(key.clone()))
     }
 
     fn take_step(&mut self, index: LogIndex, step: &TransactionStep, running: &mut RunningTransaction) {
-        let operation = match *step {
-            TransactionStep::Nested { succeeded, operations } => {
-                return running.results.push(OperationResult::Transacted { succeeded, operations });
+        let result = match step {
+            &TransactionStep::Nested { succeeded, operations } => {
+                OperationResult::Transacted { succeeded, operations }
             }
-            TransactionStep::Run(ref operation) => operation,
-        };
-        let result = match operation.effect() {
-            Effect::Set(set) => self.run_set(index, set),
-            Effect::Update { key, .. } => self.run_update(index, key, operation),
-            Effect::Delete { keys, previous } => {
-                running.deletion =
-                    Some(Deletion::new(self.select(keys).map(StoredItem::shared_key), previous));
+            TransactionStep::Run(Operation::Set(set)) => self.run_set(index, set),
+            TransactionStep::Run(Operation::Increment { key, by }) => self.run_increment(index, key, *by),
+            TransactionStep::Run(Operation::Delete { keys, previous }) => {
+                let keys = self.select(keys).map(StoredItem::shared_key);
+                running.deletion = Some(Deletion::new(keys, *previous));
                 return;
             }
-            Effect::Get(listing) => self.run_get(listing, &mut running.space),
-            Effect::Transact(_) => unreachable!("nested transactions are steps of their own"),
+            TransactionStep::Run(Operation::Get(listing)) => self.run_get(listing, &mut running.space),
+            TransactionStep::Run(Operation::Transact(_)) => {
+                unreachable!("nested transactions are steps of their own")
+            }
         };
         running.results.push(result);
     }
@@ -288,11 +289,11 @@ impl Store {
         OperationResult::Got(page)
     }
 
-    fn run_update(&mut self, index: LogIndex, key: &[u8], update: &Operation) -> OperationResult {
+    fn run_increment(&mut self, index: LogIndex, key: &Bytes, by: i64) -> OperationResult {
         // `check` has ruled out a refusal.
-        let value = self.updated(key, update).unwrap_or(Value::Json(Bytes::from_static(b"0")));
-        let written = self.write(StoredItem::of(key, (&value).into(), index), Attach::Same);
-        update.update_result(&value, written)
+        let value = self.incremented(key, by).unwrap_or_default();
+        let stored = StoredItem::of(key, ValueRef::Json(value.to_string().as_bytes()), index);
+        OperationResult::Incremented { value, written: self.write(stored, Attach::Same) }
     }
 
     fn run_set(&mut self, index: LogIndex, set: &Set) -> OperationResult {
@@ -396,9 +397,9 @@ fn compares(stored: Option<&StoredItem>, condition: &Condition) -> bool {
         },
     };
     match condition.is {
-        Comparison::Equal => order == Ordering::Equal,
-        Comparison::Not => order != Ordering::Equal,
-        Comparison::Less => order == Ordering::Less,
-        Comparison::Greater => order == Ordering::Greater,
+        Comparison::Equal => order.is_eq(),
+        Comparison::Not => order.is_ne(),
+        Comparison::Less => order.is_lt(),
+        Comparison::Greater => order.is_gt(),
     }
 }
