@@ -14,14 +14,9 @@ pub const TOGETHER: usize = 32;
 /// Loads the first `max` bytes of each buffer, and its count of references.
 #[inline]
 pub fn load<'a>(buffers: impl Iterator<Item = &'a Bytes>, max: usize) {
-    let load_one = |mut seen: u8, buffer: &Bytes| {
-        let first = &buffer[..buffer.len().min(max)];
-        let mut at = 0;
-        while let Some(byte) = first.get(at) {
-            seen ^= byte;
-            at += LINE;
-        }
-        seen ^ u8::from(buffer.is_unique())
+    let load_one = |seen: u8, buffer: &Bytes| {
+        let lines = buffer.iter().take(max).step_by(LINE);
+        lines.fold(seen, |seen, byte| seen ^ byte) ^ u8::from(buffer.is_unique())
     };
     core::hint::black_box(buffers.fold(0, load_one));
 }

@@ -1,9 +1,9 @@
-//! Encodes values at the end of a buffer.
+//! Encodes values at the end of a buffer, and decodes them.
 
 use alloc::vec::Vec;
 
 use postcard::ser_flavors::Flavor;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 /// Appends the encoding of a value in postcard's format. Unlike `postcard::to_extend`, copies strings and
 /// bytes as a whole.
@@ -13,6 +13,13 @@ use serde::Serialize;
 #[must_use]
 pub fn append<T: Serialize + ?Sized>(value: &T, to: Vec<u8>) -> Vec<u8> {
     postcard::serialize_with_flavor(value, BufferAppender(to)).expect("every sequence has a known length")
+}
+
+/// Decodes a value. Unlike `postcard::from_bytes`, fails if any bytes follow it.
+#[inline]
+pub(crate) fn decode<'a, T: Deserialize<'a>>(data: &'a [u8]) -> Option<T> {
+    let (value, rest) = postcard::take_from_bytes(data).ok()?;
+    rest.is_empty().then_some(value)
 }
 
 /// Appends a number as postcard does: seven bits in each byte, the lowest first.

@@ -175,11 +175,8 @@ pub struct Divergence {
 
 impl fmt::Display for Divergence {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let peers: Vec<&str> = self.peers.iter().map(NodeId::as_str).collect();
-        let index = self.index;
-        let peers = peers.join(", ");
-        let ours = self.ours;
-        let theirs = self.theirs;
+        let Divergence { index, ours, theirs, peers } = self;
+        let peers = peers.iter().map(NodeId::as_str).collect::<Vec<_>>().join(", ");
         write!(
             f,
             "at log index {index} its state differs from that of {peers} (hash {ours} here, {theirs} there); \

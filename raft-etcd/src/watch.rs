@@ -94,9 +94,8 @@ impl Stream {
     /// one longer, and only if its watch does not accept fragments.
     #[must_use]
     pub fn new(message_bytes: usize) -> Stream {
-        let watches = BTreeMap::new();
         Stream {
-            watches,
+            watches: BTreeMap::new(),
             next_id: 0,
             waiting: VecDeque::new(),
             bytes: 0,

@@ -8,7 +8,8 @@ use core::any::Any;
 
 use bytes::Bytes;
 
-use super::{Caller, Change, MAGIC, REFUSED, TAG_CHANGE, Token, TokenChangeResult, Tokens, decode, marked};
+use super::{Caller, Change, MAGIC, REFUSED, TAG_CHANGE, Token, TokenChangeResult, Tokens, marked};
+use crate::encoding::decode;
 use crate::hash;
 use crate::kv;
 use crate::state_machine::{Committed, PiecesWanted, RestoreError, SnapshotDigest, StateMachine, WorkStatus};
@@ -87,10 +88,8 @@ impl AccessGuard {
     /// Guards a copy of the state machine with the same tokens.
     #[cfg(feature = "model")]
     pub(crate) fn fork(&self, machine: Box<dyn StateMachine>) -> AccessGuard {
-        let tokens = Arc::clone(&self.tokens);
-        let level = self.level;
-        let digest = self.digest;
-        AccessGuard { tokens, level, digest, ..AccessGuard::new(machine) }
+        let AccessGuard { level, digest, .. } = *self;
+        AccessGuard { tokens: Arc::clone(&self.tokens), level, digest, ..AccessGuard::new(machine) }
     }
 
     /// The tokens after the last applied command.
@@ -251,13 +250,11 @@ impl StateMachine for AccessGuard {
             return Some(merge(known, Vec::new()));
         }
         self.is_dormant = false;
-        match self.machine.submit(&batch) {
-            Some(given) => Some(merge(known, given)),
-            None => {
-                self.known = known;
-                None
-            }
-        }
+        let Some(given) = self.machine.submit(&batch) else {
+            self.known = known;
+            return None;
+        };
+        Some(merge(known, given))
     }
 
     fn answers(&mut self) -> Option<Vec<Bytes>> {

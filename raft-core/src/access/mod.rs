@@ -20,7 +20,7 @@ use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 pub use guard::{AccessGuard, has_tokens};
@@ -229,7 +229,7 @@ impl TokenChangeResult {
     /// Decodes a response; `None` if the bytes are not one.
     #[must_use]
     pub fn decode(result: &[u8]) -> Option<TokenChangeResult> {
-        decode(result.strip_prefix(&MAGIC)?.strip_prefix(&[TAG_CHANGE])?)
+        encoding::decode(result.strip_prefix(&MAGIC)?.strip_prefix(&[TAG_CHANGE])?)
     }
 
     fn encode(self) -> Bytes {
@@ -245,12 +245,7 @@ impl Caller {
             Caller::Member => 0,
             Caller::Token(TokenId(index)) => index.0,
         };
-        let mut called = BytesMut::with_capacity(CALLER_PREFIX_LEN + data.len());
-        called.put_slice(&MAGIC);
-        called.put_u8(TAG_CALLER);
-        called.put_u64_le(id);
-        called.put_slice(data);
-        called.freeze()
+        [&MAGIC[..], &[TAG_CALLER], &id.to_le_bytes(), data].concat().into()
     }
 
     /// Splits a command or a query from its caller. Returns `None` if it names none.
@@ -317,11 +312,4 @@ pub(crate) fn store_request(command: &Bytes) -> Option<Bytes> {
 fn marked<T: Serialize>(kind: u8, content: &T) -> Bytes {
     let start = [&MAGIC[..], &[kind]].concat();
     encoding::append(content, start).into()
-}
-
-fn decode<'a, T: Deserialize<'a>>(data: &'a [u8]) -> Option<T> {
-    match postcard::take_from_bytes(data) {
-        Ok((content, [])) => Some(content),
-        _ => None,
-    }
 }

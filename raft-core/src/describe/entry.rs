@@ -73,7 +73,20 @@ pub fn command(command: &entry::Command) -> String {
 /// Describes a command for an object, or about one. Returns `None` if it is for the store or the tokens.
 #[must_use]
 pub fn object_command(command: &Bytes) -> Option<String> {
-    crate::parts::describe_with(command, data)
+    let show = |content| data(&command.slice_ref(content));
+    Some(match ObjectRequest::decode(command)? {
+        ObjectRequest::To(None, content) => format!("command {}", show(content)),
+        ObjectRequest::To(Some(name), content) => format!("command {} for {name}", show(content)),
+        ObjectRequest::Version(object) => format!("switches {} to version {}", object.name, object.version),
+        ObjectRequest::Forget(before) => format!("forgets the answers of sessions unused since {before}"),
+        ObjectRequest::Outcomes(name, _) | ObjectRequest::OutcomesFragment(name, _) => {
+            format!("records the outcomes of commands for {name}")
+        }
+        ObjectRequest::Upgrade(name, version) => format!("migrates {name} to version {version}"),
+        ObjectRequest::Reject(index, _) => format!("rejects command {index}, which has timed out"),
+        ObjectRequest::Remove(name) => format!("removes the object {name}"),
+        ObjectRequest::Nothing(_) | ObjectRequest::Unreadable => return None,
+    })
 }
 
 /// Returns the part of a command that its object receives.

@@ -189,9 +189,7 @@ impl HistoryEvent {
 
     /// Returns the event for a notice that needs no further context.
     pub(super) fn of_notice(notice: &Notice, now_us: u64) -> Option<HistoryEvent> {
-        let since = |waited: core::time::Duration| {
-            now_us.saturating_sub(u64::try_from(waited.as_micros()).unwrap_or(u64::MAX))
-        };
+        let since = |waited| now_us.saturating_sub(super::micros(waited));
         Some(match notice.clone() {
             Notice::Following { leader, .. } => HistoryEvent::Following { leader },
             Notice::Admitted => HistoryEvent::Admitted,

@@ -10,7 +10,7 @@ use super::event::Heartbeat;
 const MAX_HEARTBEATS: usize = 16;
 
 /// About one heartbeat for each heartbeat interval, and the very last one.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct RecentHeartbeats {
     kept: VecDeque<Heartbeat>,
     last: Option<Heartbeat>,
@@ -21,12 +21,7 @@ pub(super) struct RecentHeartbeats {
 
 impl RecentHeartbeats {
     pub(super) fn new(heartbeat_us: u64) -> RecentHeartbeats {
-        RecentHeartbeats {
-            kept: VecDeque::new(),
-            last: None,
-            next_us: 0,
-            min_interval_us: heartbeat_us / 4 * 3,
-        }
+        RecentHeartbeats { min_interval_us: heartbeat_us / 4 * 3, ..RecentHeartbeats::default() }
     }
 
     /// Adds a heartbeat. Returns whether it is retained after the next one arrives.

@@ -61,7 +61,7 @@ impl DurationStats {
 }
 
 /// The metrics of the current interval.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct MetricsSampler {
     since_us: u64,
     committed_before: LogIndex,
@@ -76,15 +76,8 @@ pub(super) struct MetricsSampler {
 
 impl MetricsSampler {
     pub(super) fn new(now_us: u64, consensus: &Consensus) -> MetricsSampler {
-        MetricsSampler {
-            since_us: now_us,
-            committed_before: consensus.commit_index(),
-            reads: 0,
-            commits: DurationStats::default(),
-            syncs: DurationStats::default(),
-            timed: None,
-            sync_since_us: None,
-        }
+        let committed_before = consensus.commit_index();
+        MetricsSampler { since_us: now_us, committed_before, ..MetricsSampler::default() }
     }
 
     #[inline]

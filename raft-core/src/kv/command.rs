@@ -265,11 +265,7 @@ pub(super) fn encode_result<T: Serialize>(result: &T) -> Bytes {
 }
 
 pub(super) fn decode<T: DeserializeOwned>(data: &[u8]) -> Option<T> {
-    let (&VERSION, rest) = data.split_first()? else { return None };
-    match postcard::take_from_bytes(rest) {
-        Ok((thing, [])) => Some(thing),
-        _ => None,
-    }
+    encoding::decode(data.strip_prefix(&[VERSION])?)
 }
 
 impl Command {

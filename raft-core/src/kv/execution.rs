@@ -111,14 +111,6 @@ impl Deletion {
 }
 
 impl Store {
-    /// Applies commands without a pause.
-    pub(super) fn apply_all(&mut self, batch: &[Committed<'_>]) -> Vec<Bytes> {
-        let pause_at = core::mem::replace(&mut self.execution.pause_at, u64::MAX);
-        let results = self.begin_batch(batch).expect("the work is unlimited");
-        self.execution.pause_at = pause_at;
-        results
-    }
-
     /// Applies commands. Returns their responses, or `None` if it pauses.
     pub(super) fn begin_batch(&mut self, batch: &[Committed<'_>]) -> Option<Vec<Bytes>> {
         self.run_batch(batch, Vec::with_capacity(batch.len()))

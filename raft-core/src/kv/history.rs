@@ -258,12 +258,8 @@ impl ChangeHistory {
 
     /// Takes changes of a revision that is not complete yet, so that little work is left for its end.
     pub(super) fn stage(&mut self, changes: Vec<Change>) {
-        self.stage_with_cost(total_cost(&changes), changes);
-    }
-
-    fn stage_with_cost(&mut self, cost: usize, changes: Vec<Change>) {
         let StagedRevision { blocks, keys, bytes } = &mut self.staged;
-        *bytes += cost;
+        *bytes += total_cost(&changes);
         blocks.push(changes);
         if *bytes > self.space {
             keys.extend(blocks.drain(blocks.len().saturating_sub(2)..).map(SortedKeys::new));
@@ -277,7 +273,7 @@ impl ChangeHistory {
             self.bytes += cost;
             self.changes.append(changes);
         } else {
-            self.add_large(cost, core::mem::take(changes));
+            self.add_large(core::mem::take(changes));
         }
         while self.bytes > self.space {
             self.evict_oldest();
@@ -285,9 +281,9 @@ impl ChangeHistory {
     }
 
     #[cold]
-    fn add_large(&mut self, cost: usize, last: Vec<Change>) {
+    fn add_large(&mut self, last: Vec<Change>) {
         let revision = last[0].revision;
-        self.stage_with_cost(cost, last);
+        self.stage(last);
         let StagedRevision { blocks, mut keys, bytes } = core::mem::take(&mut self.staged);
         if bytes <= self.space {
             self.bytes += bytes;

@@ -154,10 +154,6 @@ impl Items {
         self.map.range::<[u8], _>(bounds).map(|(_, stored)| stored)
     }
 
-    pub(super) fn last(&self) -> Option<&StoredItem> {
-        self.map.last_key_value().map(|(_, stored)| stored)
-    }
-
     pub(super) fn len(&self) -> usize {
         self.map.len()
     }
@@ -195,7 +191,7 @@ impl IntoIterator for Items {
 /// For snapshots, the items are a set.
 impl OrderedMap<StoredItem, ()> for Items {
     fn last(&self) -> Option<&StoredItem> {
-        Items::last(self)
+        self.map.last_key_value().map(|(_, stored)| stored)
     }
 
     fn range<'a>(

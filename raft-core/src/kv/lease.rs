@@ -198,14 +198,13 @@ impl Leases {
 
     /// Removes a lease, but not its keys.
     pub(super) fn remove(&mut self, id: LeaseId) {
-        let old = self.all.get(&id).cloned();
+        let old = self.all.remove(&id);
         if let Some(frozen) = &mut self.frozen {
             frozen.save(&id, old.as_ref());
         }
         if let Some(lease) = old {
             self.digest = self.digest.wrapping_sub(lease.digest(id));
             self.limited -= u64::from(lease.made_for.is_some());
-            self.all.remove(&id);
             if let Some(ids) = &mut self.ids {
                 ids.retire(id.0);
             } else if self.searched.ids.contains(&id.0) {

@@ -45,10 +45,8 @@ impl Store {
     pub(super) fn select(&self, keys: &Keys) -> Box<dyn DoubleEndedIterator<Item = &StoredItem> + '_> {
         match keys {
             Keys::One(key) => Box::new(self.stored(key).into_iter()),
-            Keys::Range { .. } => match keys.bounds() {
-                Some(bounds) => Box::new(self.items.range(bounds)),
-                None => Box::new(core::iter::empty()),
-            },
+            Keys::Range { .. } if let Some(bounds) = keys.bounds() => Box::new(self.items.range(bounds)),
+            Keys::Range { .. } => Box::new(core::iter::empty()),
         }
     }
 

@@ -71,7 +71,7 @@ use super::revision_bump::RevisionTarget;
 use super::store::Store;
 use super::stored_item::StoredItem;
 use crate::encoding;
-use crate::snapshot::{DiscardedMaps, FrozenMap, PIECE_BYTES, ScanControl};
+use crate::snapshot::{DiscardedMaps, FrozenMap, OrderedMap as _, PIECE_BYTES, ScanControl};
 use crate::state_machine::RestoreError;
 use crate::types::LogIndex;
 
@@ -220,12 +220,6 @@ impl StoreSnapshots {
         self.discarded_changes.free(MAX_FREED_KEYS);
     }
 
-    pub(super) fn thaw(&mut self) {
-        if let Some(taking) = self.taking.take() {
-            self.discarded_changes.add(taking.items.into_rest());
-        }
-    }
-
     pub(super) fn abandon_restore(&mut self) {
         if let Some(restoring) = self.restoring.take() {
             self.discarded.add(restoring.items);
@@ -247,11 +241,7 @@ impl StoreSnapshots {
 
 impl Store {
     pub(super) fn freeze_items(&mut self) {
-        let head = SnapshotHead {
-            revision: self.revision,
-            digest: self.items_digest,
-            keys: self.items.len() as u64,
-        };
+        let head = SnapshotHead { revision: self.revision, digest: self.items_digest, keys: self.keys() };
         let is_full = self.has_transactions;
         let history = self.has_requests.then(|| self.freeze_history());
         let kind = match (is_full, &history) {
@@ -286,7 +276,9 @@ impl Store {
     }
 
     pub(super) fn thaw_items(&mut self) {
-        self.snapshots.thaw();
+        if let Some(taking) = self.snapshots.taking.take() {
+            self.snapshots.discarded_changes.add(taking.items.into_rest());
+        }
         self.leases.thaw();
     }
 
@@ -332,18 +324,15 @@ impl Store {
         let is_unchanged = restoring.head.as_ref().is_some_and(|head| self.has_items_of(head));
         self.thaw_items();
         self.revision_offset = restoring.revision_offset;
-        let SnapshotRestorer {
-            head, leases_head, history_head, changes, leases, items, digest, bytes, ..
-        } = restoring;
-        self.revision = head.map_or(LogIndex::ZERO, |head| head.revision);
+        self.revision = restoring.head.map_or(LogIndex::ZERO, |head| head.revision);
         self.execution.abandon();
         self.unpublished = Vec::new();
-        self.items_digest = digest;
-        self.bytes = bytes;
-        self.has_transactions = leases_head.is_some();
-        self.leases.replace(leases);
-        self.snapshots.discarded.add(core::mem::replace(&mut self.items, items));
-        self.restore_history(history_head.as_ref(), changes, is_unchanged);
+        self.items_digest = restoring.digest;
+        self.bytes = restoring.bytes;
+        self.has_transactions = restoring.leases_head.is_some();
+        self.leases.replace(restoring.leases);
+        self.snapshots.discarded.add(core::mem::replace(&mut self.items, restoring.items));
+        self.restore_history(restoring.history_head.as_ref(), restoring.changes, is_unchanged);
         Ok(())
     }
 }
@@ -426,19 +415,15 @@ impl SnapshotRestorer {
 
     /// Checks that the restored items are complete and intact. The digest reveals changes in memory.
     fn check(&self) -> Result<(), RestoreError> {
-        let Some(head) = &self.head else {
+        let Some(SnapshotHead { keys, digest, .. }) = self.head else {
             return Err(RestoreError::new("the first piece of the store is missing"));
         };
-        let found = (self.items.len() as u64, self.digest);
-        if found != (head.keys, head.digest) {
-            let reason = alloc::format!(
-                "{} keys with digest {:016x} were told of, and there are {} with {:016x}",
-                head.keys,
-                head.digest,
-                found.0,
-                found.1
-            );
-            return Err(RestoreError::new(reason));
+        let (found_keys, found_digest) = (self.items.len() as u64, self.digest);
+        if (found_keys, found_digest) != (keys, digest) {
+            return Err(RestoreError::new(alloc::format!(
+                "{keys} keys with digest {digest:016x} were told of, and there are {found_keys} with \
+                 {found_digest:016x}"
+            )));
         }
         let leases = LeasesHead { digest: self.leases.digest, leases: self.leases.all.len() as u64 };
         if leases != self.leases_head.clone().unwrap_or_default() {

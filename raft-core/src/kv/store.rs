@@ -291,7 +291,10 @@ impl Store {
 
 impl StateMachine for Store {
     fn apply(&mut self, batch: &[Committed<'_>]) -> Vec<Bytes> {
-        self.apply_all(batch)
+        let pause_at = core::mem::replace(&mut self.execution.pause_at, u64::MAX);
+        let results = self.begin_batch(batch).expect("the work is unlimited");
+        self.execution.pause_at = pause_at;
+        results
     }
 
     fn submit(&mut self, batch: &[Committed<'_>]) -> Option<Vec<Bytes>> {

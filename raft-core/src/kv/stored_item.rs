@@ -13,7 +13,7 @@ use alloc::vec::Vec;
 use core::cmp::Ordering;
 
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 
 use super::command::{Excerpt, SET_HEAD, VERSION};
 use super::keys::KeyValue;
@@ -24,14 +24,14 @@ use crate::types::LogIndex;
 use crate::{encoding, hash};
 
 /// A decoded [`super::Command`] that borrows its content.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 pub(super) enum CommandRef<'a> {
     Set { key: &'a [u8], value: ValueRef<'a> },
     Delete { key: &'a [u8] },
 }
 
 /// A decoded [`Value`] that borrows its content.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 pub(super) enum ValueRef<'a> {
     Json(&'a [u8]),
     Bytes(&'a [u8]),
@@ -40,8 +40,7 @@ pub(super) enum ValueRef<'a> {
 impl<'a> CommandRef<'a> {
     /// Decodes a command. Accepts the same bytes as [`super::Command::decode`].
     pub(super) fn decode(command: &'a [u8]) -> Option<CommandRef<'a>> {
-        let (&VERSION, rest) = command.split_first()? else { return None };
-        let (read, []) = postcard::take_from_bytes::<CommandRef<'a>>(rest).ok()? else { return None };
+        let read: CommandRef<'a> = encoding::decode(command.strip_prefix(&[VERSION])?)?;
         let (CommandRef::Set { key, .. } | CommandRef::Delete { key }) = read;
         // The first check is much faster for a short key.
         let is_text = key.is_ascii() || core::str::from_utf8(key).is_ok();
@@ -88,14 +87,10 @@ impl StoredItem {
         // `shortest` only if it has such numbers.
         let lengths = length_of(key.len()) + length_of(value.len());
         let shortest = SET_HEAD.len() + lengths + key.len() + 1 + value.len();
-        let command = if command.len() == shortest {
-            command.clone()
-        } else {
-            let read = CommandRef::Set { key, value };
-            let out = Vec::with_capacity(shortest);
-            encoding::append(&read, encoding::append(&VERSION, out)).into()
-        };
-        StoredItem { command, revision, created: revision, version: 1, lease: None }
+        if command.len() != shortest {
+            return StoredItem::of(key, value, revision);
+        }
+        StoredItem { command: command.clone(), revision, created: revision, version: 1, lease: None }
     }
 
     /// Creates an item from a key and a value that no command of their own has set.
@@ -236,13 +231,11 @@ fn number(bytes: &[u8]) -> (usize, &[u8]) {
         return (usize::from(*short), rest);
     }
     let mut number = 0;
-    let mut shift = 0;
     for (position, byte) in bytes.iter().enumerate() {
-        number |= usize::from(byte & 0x7f) << shift;
+        number |= usize::from(byte & 0x7f) << (7 * position);
         if byte & 0x80 == 0 {
             return (number, &bytes[position + 1..]);
         }
-        shift += 7;
     }
     unreachable!("what is stored was read before")
 }

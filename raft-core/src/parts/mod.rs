@@ -46,7 +46,7 @@ pub use object_address::{
 // The former name, kept for compatibility.
 #[doc(hidden)]
 pub use self::CompositeMachine as Parts;
-pub(crate) use object_address::{ObjectRequest, UNKNOWN, describe_with, forget, rejection};
+pub(crate) use object_address::{ObjectRequest, UNKNOWN, forget, rejection};
 pub(crate) use object_queue::{ObjectQueue, ObjectResult};
 #[doc(hidden)]
 pub use outcome_records::unrecorded_command;
@@ -209,11 +209,8 @@ impl CompositeMachine {
         let can_split = self.store.level() >= Level::STATEMENT_RECORDS;
         let limit = if can_split { self.max_fragment_bytes } else { usize::MAX };
         let commands = |object_queue: &mut ObjectQueue| {
-            Some(outcome_records::split(
-                &object_queue.address,
-                &object_queue.records.as_mut()?.take_ready(term)?,
-                limit,
-            ))
+            let records = object_queue.records.as_mut()?.take_ready(term)?;
+            Some(outcome_records::split(&object_queue.address, &records, limit))
         };
         self.object_queues.iter_mut().filter_map(commands).flatten().collect()
     }

@@ -16,7 +16,6 @@
 //! ff 11 · name                           removes a shared object (`removal.rs`); level 6
 //! ```
 
-use alloc::format;
 use alloc::string::String;
 use alloc::sync::Arc;
 
@@ -154,9 +153,9 @@ pub(crate) fn rejection(index: LogIndex, response: &[u8]) -> Bytes {
 /// An object as the log or a snapshot names it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ObjectIdentity<'a> {
-    pub(super) name: &'a str,
+    pub(crate) name: &'a str,
     pub(super) is_default: bool,
-    pub(super) version: u32,
+    pub(crate) version: u32,
 }
 
 impl<'a> ObjectIdentity<'a> {
@@ -264,27 +263,4 @@ pub fn is_of_founding(command: &[u8]) -> bool {
 pub fn registered_object(command: &[u8]) -> Option<(Address, u32)> {
     let ObjectRequest::Version(named) = ObjectRequest::decode(command)? else { return None };
     Some((named.address()?, named.version))
-}
-
-/// Describes a command in the log. `show` describes an object's own bytes. Returns `None` if the command is
-/// for the store or the tokens.
-pub(crate) fn describe_with(command: &Bytes, show: impl Fn(&Bytes) -> String) -> Option<String> {
-    let show = |content| show(&command.slice_ref(content));
-    match ObjectRequest::decode(command)? {
-        ObjectRequest::To(None, content) => Some(format!("command {}", show(content))),
-        ObjectRequest::To(Some(name), content) => Some(format!("command {} for {name}", show(content))),
-        ObjectRequest::Version(ObjectIdentity { name, version, .. }) => {
-            Some(format!("switches {name} to version {version}"))
-        }
-        ObjectRequest::Forget(before) => {
-            Some(format!("forgets the answers of sessions unused since {before}"))
-        }
-        ObjectRequest::Outcomes(name, _) | ObjectRequest::OutcomesFragment(name, _) => {
-            Some(format!("records the outcomes of commands for {name}"))
-        }
-        ObjectRequest::Upgrade(name, version) => Some(format!("migrates {name} to version {version}")),
-        ObjectRequest::Reject(index, _) => Some(format!("rejects command {index}, which has timed out")),
-        ObjectRequest::Remove(name) => Some(format!("removes the object {name}")),
-        ObjectRequest::Nothing(_) | ObjectRequest::Unreadable => None,
-    }
 }

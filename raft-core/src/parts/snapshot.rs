@@ -119,9 +119,8 @@ impl CompositeMachine {
         order.sort_by_key(|at| self.object_queues[*at].machine.is_on_disk());
         for at in &order {
             let object_queue = &mut self.object_queues[*at];
-            self.taking
-                .objects
-                .push_back((*at, Some(head(object_queue, is_tagged, order.last() == Some(at)))));
+            let head = head(object_queue, is_tagged, order.last() == Some(at));
+            self.taking.objects.push_back((*at, Some(head)));
             object_queue.is_compared = is_compared;
             object_queue.add(mark, ObjectTask::Freeze);
         }
@@ -163,11 +162,8 @@ impl CompositeMachine {
         let mut frozen = self.object_queues.iter().filter(|object_queue| object_queue.is_frozen);
         let of_object = frozen.find_map(|object_queue| {
             let problem = object_queue.machine.snapshot_problem()?;
-            Some(if self.taking.is_tagged {
-                format!("{}: {problem}", object_queue.address.name())
-            } else {
-                problem
-            })
+            let name = object_queue.address.name();
+            Some(if self.taking.is_tagged { format!("{name}: {problem}") } else { problem })
         });
         of_object.or_else(|| self.store.snapshot_problem())
     }
@@ -236,10 +232,8 @@ impl CompositeMachine {
         }
         for (done, (at, _)) in objects.iter().enumerate() {
             if let Err(error) = self.object_queues[*at].machine.restored() {
-                let reason = format!(
-                    "{} cannot restore their snapshot: {error}",
-                    self.object_queues[*at].address.name()
-                );
+                let name = self.object_queues[*at].address.name();
+                let reason = format!("{name} cannot restore their snapshot: {error}");
                 for (restored, _) in &objects[..done] {
                     self.object_queues[*restored].invalidate(&reason);
                 }
@@ -334,12 +328,10 @@ impl CompositeMachine {
         }
         (self.removed, self.has_had_shared) = (removed, has_had_shared);
         self.taking = SnapshotBuilder::default();
-        for object_queue in self
-            .object_queues
-            .iter_mut()
-            .filter(|object_queue| !object_queue.is_in_use() && !object_queue.is_removed)
-        {
-            object_queue.machine.level_raised(level);
+        for object_queue in &mut self.object_queues {
+            if !object_queue.is_in_use() && !object_queue.is_removed {
+                object_queue.machine.level_raised(level);
+            }
         }
         Ok(())
     }

@@ -41,10 +41,8 @@ pub(super) enum ParsedFrame<'a> {
         /// Offset of the next frame.
         next: usize,
     },
-    /// There are no more bytes.
+    /// The bytes end here, or within a frame.
     End,
-    /// The bytes end within a frame.
-    Torn,
     /// The frame has another format version.
     OtherVersion(u8),
     /// There is no valid frame here.
@@ -81,11 +79,7 @@ pub(super) fn put(out: &mut Vec<u8>, thing: &impl Serialize) {
 
 /// Reads the frame at an offset.
 pub(super) fn read(bytes: &[u8], at: usize) -> ParsedFrame<'_> {
-    let bytes = &bytes[at..];
-    if bytes.is_empty() {
-        return ParsedFrame::End;
-    }
-    let Some((header, rest)) = bytes.split_at_checked(HEADER) else { return ParsedFrame::Torn };
+    let Some((header, rest)) = bytes[at..].split_at_checked(HEADER) else { return ParsedFrame::End };
     let check = (hash::of_bytes(&header[..10]) as u16).to_le_bytes();
     if header[..4] != MAGIC || header[10..12] != check {
         return ParsedFrame::Bad { next: at + 1 };
@@ -97,7 +91,7 @@ pub(super) fn read(bytes: &[u8], at: usize) -> ParsedFrame<'_> {
         u32::from_le_bytes([header[from], header[from + 1], header[from + 2], header[from + 3]])
     };
     let length = usize::try_from(number(6)).unwrap_or(usize::MAX);
-    let Some(payload) = rest.get(..length) else { return ParsedFrame::Torn };
+    let Some(payload) = rest.get(..length) else { return ParsedFrame::End };
     let next = at + HEADER + length;
     let kind = match header[5] {
         1 => FrameKind::Entries,

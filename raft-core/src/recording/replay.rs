@@ -184,7 +184,8 @@ pub fn replay_observed(
     let base = base.unwrap_or_default();
     let mut first = 0;
     let mut play = |first, attempt, observer: &mut dyn Observer| {
-        Player::new(program, base.clone(), machine(), first, attempt).play(bytes, observer)
+        let (beginning, machine) = (base.clone(), Some(machine()));
+        Player { program, beginning, machine, first, attempt, ..Player::default() }.play(bytes, observer)
     };
     loop {
         match play(first, ReplayAttempt::Direct, observer) {
@@ -200,9 +201,10 @@ pub fn replay_observed(
 
 /// The log may begin later than it did at the time of the recording. Whether a replay needs the missing part
 /// shows only when it is tried.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum ReplayAttempt {
     /// Begins only with a file for which nothing can be missing.
+    #[default]
     Direct,
     /// Tries the replay without reporting its steps.
     DryRun,
@@ -210,6 +212,7 @@ enum ReplayAttempt {
     AfterDryRun,
 }
 
+#[derive(Default)]
 struct Player<'a> {
     program: &'a str,
     beginning: CheckpointBase,
@@ -255,27 +258,7 @@ impl StopReason {
     }
 }
 
-impl<'a> Player<'a> {
-    fn new(
-        program: &'a str,
-        beginning: CheckpointBase,
-        machine: Box<dyn StateMachine>,
-        first: usize,
-        attempt: ReplayAttempt,
-    ) -> Player<'a> {
-        Player {
-            program,
-            beginning,
-            snapshot: Vec::new(),
-            machine: Some(machine),
-            first,
-            attempt,
-            replaying: None,
-            passed_over: 0,
-            why: None,
-        }
-    }
-
+impl Player<'_> {
     fn play(mut self, bytes: &[u8], observer: &mut dyn Observer) -> Result<Summary, StopReason> {
         let mut at = 0;
         let torn_bytes = loop {
@@ -284,11 +267,9 @@ impl<'a> Player<'a> {
                     self.take(kind, payload, observer).map_err(|stop| stop.at(at))?;
                     at = next;
                 }
-                ParsedFrame::End => break 0,
                 ParsedFrame::OtherVersion(found) => {
                     return Err(StopReason::Error(ReplayError::OtherVersion { found }));
                 }
-                ParsedFrame::Torn => break (bytes.len() - at) as u64,
                 ParsedFrame::Bad { .. } if at == 0 => {
                     return Err(StopReason::Error(ReplayError::NotARecording));
                 }
@@ -296,7 +277,7 @@ impl<'a> Player<'a> {
                     let why = "the frame does not fit its checksum, and whole ones follow";
                     return Err(StopReason::Damaged(why).at(at));
                 }
-                ParsedFrame::Bad { .. } => break (bytes.len() - at) as u64,
+                ParsedFrame::End | ParsedFrame::Bad { .. } => break (bytes.len() - at) as u64,
             }
         };
         let none = self.why.map_or(ReplayError::NotARecording, ReplayError::Resume);
@@ -464,16 +445,12 @@ impl ReplayState {
             return Err(self.differs(format!("{} actions, and there were {count}", actions.len())));
         }
         self.mark = mark;
-        match recorded {
-            Some(recorded) if recorded != self.mark => {
-                Err(self.differs(format!("the replica {}, and it {recorded}", self.mark)))
-            }
-            Some(_) => {
-                self.compared += 1;
-                Ok(())
-            }
-            None => Ok(()),
+        let Some(recorded) = recorded else { return Ok(()) };
+        if recorded != self.mark {
+            return Err(self.differs(format!("the replica {}, and it {recorded}", self.mark)));
         }
+        self.compared += 1;
+        Ok(())
     }
 
     /// Whether a follower needs entries that the leader's log held at the time of the recording, but lacks
@@ -531,10 +508,8 @@ impl ReplayState {
     }
 
     fn differs(&self, what: String) -> StopReason {
-        let turn = self.turns;
-        let time = self.time;
         let program = self.header.program.clone();
-        StopReason::Error(ReplayError::Differs { turn, time, program, what })
+        StopReason::Error(ReplayError::Differs { turn: self.turns, time: self.time, program, what })
     }
 
     fn summarize(self, torn_bytes: u64, passed_over: usize) -> Summary {

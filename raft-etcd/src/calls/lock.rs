@@ -55,12 +55,8 @@ pub async fn proclaim(backend: &impl Backend, request: ProclaimRequest) -> Resul
     if own.rev == 0 {
         return Err(Error::ELECTION_NOT_LEADER);
     }
-    let response = if_created(backend, &own, vec![put(&own, request.value)], Vec::new()).await?;
-    if response.succeeded {
-        Ok(HeaderResponse { header: response.header })
-    } else {
-        Err(Error::ELECTION_NOT_LEADER)
-    }
+    let response = if_created(backend, &own, vec![put(&own, Some(request.value))], Vec::new()).await?;
+    response.succeeded.then_some(HeaderResponse { header: response.header }).ok_or(Error::ELECTION_NOT_LEADER)
 }
 
 /// Resigns. Does nothing if the caller has lost it already.
@@ -144,16 +140,9 @@ async fn enter(
         request_range: Some(RangeRequest { key: own.key.clone(), ..RangeRequest::default() }),
         ..RequestOp::default()
     };
-    let create = vec![put(&own, value.clone().unwrap_or_default()), get.clone()];
-    let rewrite = PutRequest {
-        key: own.key.clone(),
-        ignore_value: value.is_none(),
-        value: value.unwrap_or_default(),
-        lease,
-        ..PutRequest::default()
-    };
-    let rewrite = RequestOp { request_put: Some(rewrite), ..RequestOp::default() };
-    let mut response = if_created(backend, &own, create, vec![rewrite, get]).await?;
+    let create = vec![put(&own, Some(value.clone().unwrap_or_default())), get.clone()];
+    let rewrite = vec![put(&own, value), get];
+    let mut response = if_created(backend, &own, create, rewrite).await?;
     let found = response.responses.pop().and_then(|last| last.response_range?.kvs.pop());
     let found = found.ok_or_else(|| Error::unexpected(&response))?;
     own.rev = found.create_revision;
@@ -240,8 +229,11 @@ fn keys_of(name: &[u8]) -> Keys {
     Keys::starting_with(&[name, b"/"].concat())
 }
 
-fn put(own: &LeaderKey, value: Bytes) -> RequestOp {
-    let put = PutRequest { key: own.key.clone(), value, lease: own.lease, ..PutRequest::default() };
+/// Writes the caller's key. Without a `value`, the key keeps its value.
+fn put(own: &LeaderKey, value: Option<Bytes>) -> RequestOp {
+    let (ignore_value, value) = (value.is_none(), value.unwrap_or_default());
+    let put =
+        PutRequest { key: own.key.clone(), value, lease: own.lease, ignore_value, ..PutRequest::default() };
     RequestOp { request_put: Some(put), ..RequestOp::default() }
 }
 

@@ -218,13 +218,12 @@ impl TxnResponseBuilder<'_> {
                     next.response_delete_range = Some(write::delete_response(result, self.header())?);
                 }
                 Some(RequestOpRef::Txn(request)) => {
-                    let (nested, nested_requests) = match self.left.next() {
+                    let nested = match self.left.next() {
                         Some(OperationResult::Transacted { succeeded, .. }) => begin(request, succeeded),
                         other => return Err(Error::unexpected(&other)),
                     };
                     outer.push((response, requests));
-                    response = nested;
-                    requests = nested_requests;
+                    (response, requests) = nested;
                     continue;
                 }
                 None => {
