@@ -20,6 +20,7 @@ use raft_platform::fs::{remove_dir_all, remove_file, rename, sync_parent};
 use raft_platform::permissions::create_dir;
 
 use super::file_names::{RECORDING, is_log_file};
+use super::ignore_not_found;
 
 const STAGING_DIR: &str = "refounding";
 const COMMITTED_DIR: &str = "refounded";
@@ -65,10 +66,8 @@ impl FileOperations for FileSystem {
 /// Returns the path for the new contents. Removes what an earlier attempt has left there.
 pub(crate) fn clear_staging_dir(dir: &Path) -> io::Result<PathBuf> {
     let path = dir.join(STAGING_DIR);
-    match remove_dir_all(&path) {
-        Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
-        _ => Ok(path),
-    }
+    ignore_not_found(remove_dir_all(&path))?;
+    Ok(path)
 }
 
 /// Returns the identity in staged contents that are complete but not yet committed.

@@ -9,8 +9,8 @@ use raft_core::disk::{DiskOp, FileName, ReadDisk, ReadError};
 use raft_core::log::IDENTITY_FILE;
 use raft_fork::File;
 use raft_platform::fs::{
-    Directory, FileExt as _, is_out_of_descriptors, is_same_file, is_system_file, remove_file, sync_parent,
-    try_lock, unlock,
+    Directory, FileExt as _, is_out_of_descriptors, is_same_file, is_system_file, remove_file, rename,
+    sync_all, sync_parent, try_lock, unlock,
 };
 use raft_platform::permissions;
 
@@ -178,6 +178,23 @@ impl DataDir {
         self.path.join(format!("{name}{TEMP_SUFFIX}"))
     }
 
+    /// Creates a file under its temporary name, fills it, syncs it and renames it. Does not sync the name.
+    pub(super) fn create_atomically(
+        &self,
+        name: &str,
+        fill: impl FnOnce(&mut File) -> io::Result<()>,
+    ) -> io::Result<File> {
+        let unfinished = self.unfinished(name);
+        let made = permissions::create(&unfinished).and_then(|mut file| {
+            fill(&mut file)?;
+            sync_all(&file)?;
+            rename(&unfinished, self.file(name))?;
+            Ok(file)
+        });
+        // Do not let the incomplete file use disk space.
+        made.inspect_err(|_| drop(remove_file(&unfinished)))
+    }
+
     /// Syncs the names in the directory.
     pub(super) fn sync_directory(&self) -> io::Result<()> {
         self.directory.sync()
@@ -276,8 +293,7 @@ fn check_no_foreign_files(path: &Path) -> Result<(), DataDirError> {
     foreign.sort_unstable();
     let more = if foreign.len() > 3 { format!(" and {} more", foreign.len() - 3) } else { String::new() };
     foreign.truncate(3);
-    let found = format!("{:?}{more}", foreign.iter().collect::<Vec<_>>());
-    Err(DataDirError::Foreign { path: path.to_owned(), found })
+    Err(DataDirError::Foreign { path: path.to_owned(), found: format!("{foreign:?}{more}") })
 }
 
 /// Whether a data directory may contain this name. Recordings and databases may remain after a log was
@@ -350,10 +366,7 @@ fn check_writable(path: &Path) -> io::Result<()> {
 }
 
 fn remove_temp_files(path: &Path) -> io::Result<()> {
-    for name in names(path)?.iter().filter(|name| is_temp_file(name)) {
-        remove_file(path.join(name))?;
-    }
-    Ok(())
+    names(path)?.iter().filter(|name| is_temp_file(name)).try_for_each(|name| remove_file(path.join(name)))
 }
 
 fn tolerate_full(result: io::Result<()>) -> io::Result<()> {

@@ -14,7 +14,7 @@
 //! data. The node therefore continues as with a full disk: it accepts no commands as a leader, but serves
 //! backups. An operation that needs the path, such as opening the next segment, waits until the log is back.
 
-use std::fmt;
+use std::{fmt, io};
 
 use raft_core::disk::{BackgroundOp, BackgroundOutcome, BackgroundSeq, DiskBatch, DiskFault, WriteSeq};
 
@@ -156,4 +156,9 @@ impl fmt::Display for Operation {
             Operation::Work => "continue writing to",
         })
     }
+}
+
+/// Treats the removal of something that does not exist as a success.
+fn ignore_not_found(removed: io::Result<()>) -> io::Result<()> {
+    removed.or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) })
 }

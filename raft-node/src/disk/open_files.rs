@@ -10,7 +10,7 @@ use raft_platform::fs::{FileExt as _, is_out_of_descriptors, remove_file, rename
 use raft_platform::permissions::create;
 
 use super::data_dir::{DataDir, is_full, is_unlinked_or_moved};
-use super::{DiskFailure, FILE_SIZE_LIMIT, GONE, NO_DESCRIPTORS, Operation};
+use super::{DiskFailure, FILE_SIZE_LIMIT, GONE, NO_DESCRIPTORS, Operation, ignore_not_found};
 
 /// How many synced files stay open. Most writes go to the last segment, and some to the one after it.
 const MAX_OPEN_FILES: usize = 4;
@@ -103,18 +103,14 @@ impl OpenFiles {
     }
 
     fn opened(&mut self, dir: &DataDir, name: &str) -> io::Result<&mut OpenFile> {
-        let at = match self.open.iter().position(|open| open.name == name) {
-            Some(at) => at,
-            None => {
-                let file = File::with(OpenOptions::new().write(true), dir.file(name))?;
-                let length = file.metadata()?.len();
-                let name = name.to_owned();
-                let unflushed = Vec::new();
-                self.open.push(OpenFile { name, file, length, unflushed, has_failed_sync: false });
-                self.open.len() - 1
-            }
-        };
-        self.open[at..].rotate_left(1);
+        if let Some(at) = self.open.iter().position(|open| open.name == name) {
+            self.open[at..].rotate_left(1);
+        } else {
+            let file = File::with(OpenOptions::new().write(true), dir.file(name))?;
+            let length = file.metadata()?.len();
+            let name = name.to_owned();
+            self.open.push(OpenFile { name, file, length, unflushed: Vec::new(), has_failed_sync: false });
+        }
         let last = self.open.len() - 1;
         Ok(&mut self.open[last])
     }
@@ -125,26 +121,14 @@ impl OpenFile {
     /// unwritten data and consider it written, so another sync would prove nothing. Data from earlier syncs
     /// is read from the old file. Newer data is still in memory.
     fn rewrite(&mut self, dir: &DataDir) -> io::Result<()> {
-        let path = dir.file(&self.name);
-        let unfinished = dir.unfinished(&self.name);
         let mut content = Vec::new();
-        File::open(&path)?.read_to_end(&mut content)?;
+        File::open(dir.file(&self.name))?.read_to_end(&mut content)?;
         for (offset, data) in &self.unflushed {
             let start = usize::try_from(*offset).map_err(io::Error::other)?;
             let place = content.get_mut(start..start + data.len());
             place.ok_or(ErrorKind::UnexpectedEof)?.copy_from_slice(data);
         }
-        let made = create(&unfinished).and_then(|mut file| {
-            file.write_all(&content)?;
-            sync_all(&file)?;
-            rename(&unfinished, &path)?;
-            Ok(file)
-        });
-        if made.is_err() {
-            // Do not let the incomplete file use disk space.
-            let _ = remove_file(&unfinished);
-        }
-        self.file = made?;
+        self.file = dir.create_atomically(&self.name, |file| file.write_all(&content))?;
         dir.sync_directory()?;
         self.has_failed_sync = false;
         Ok(())
@@ -162,10 +146,8 @@ fn replace(dir: &DataDir, name: &str, content: &[u8]) -> io::Result<()> {
 
 /// Removes a file durably, if it exists.
 pub(super) fn remove(dir: &DataDir, name: &str) -> io::Result<()> {
-    match remove_file(dir.file(name)) {
-        Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
-        _ => dir.sync_directory(),
-    }
+    ignore_not_found(remove_file(dir.file(name)))?;
+    dir.sync_directory()
 }
 
 pub(super) fn failure(dir: &DataDir, name: &str, operation: Operation, error: &io::Error) -> DiskFailure {

@@ -114,9 +114,8 @@ impl SegmentPreallocator {
 
     /// Requests a segment without waiting.
     pub(super) fn request(&mut self, file: &FileName, size: u64, head: &Bytes) {
-        let job = Arc::new(PreallocationJob::new(file.clone(), size, head.clone(), self.writes.take_fill()));
-        self.start(&job);
-        self.requested.insert(job.file.clone(), job);
+        let fill = self.writes.take_fill();
+        self.requested.insert(file.clone(), self.submit(file, size, head.clone(), fill));
     }
 
     /// Waits until a requested file exists. After a failure, the request stays: see
@@ -150,14 +149,14 @@ impl SegmentPreallocator {
 
     /// Requests the reserve without waiting.
     pub(super) fn request_reserve(&mut self) {
-        let job = Arc::new(PreallocationJob::new(
-            RESERVE_FILE.to_owned(),
-            0,
-            Bytes::new(),
-            PreallocationMode::AllocateOnly,
-        ));
+        self.reserve = Some(self.submit(RESERVE_FILE, 0, Bytes::new(), PreallocationMode::AllocateOnly));
+    }
+
+    fn submit(&self, file: &str, size: u64, head: Bytes, fill: PreallocationMode) -> Arc<PreallocationJob> {
+        let (outcome, done) = (Mutex::new(None), Condvar::new());
+        let job = Arc::new(PreallocationJob { file: file.to_owned(), size, head, fill, outcome, done });
         self.start(&job);
-        self.reserve = Some(job);
+        job
     }
 
     fn start(&self, job: &Arc<PreallocationJob>) {
@@ -171,10 +170,6 @@ impl SegmentPreallocator {
 }
 
 impl PreallocationJob {
-    fn new(file: FileName, size: u64, head: Bytes, fill: PreallocationMode) -> PreallocationJob {
-        PreallocationJob { file, size, head, fill, outcome: Mutex::new(None), done: Condvar::new() }
-    }
-
     fn wait(&self) -> Result<(), DiskFailure> {
         let mut outcome = self.outcome.lock();
         loop {

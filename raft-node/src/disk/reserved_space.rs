@@ -4,8 +4,7 @@
 
 use std::io;
 
-use raft_platform::fs::{allocate, remove_file, rename, sync_all};
-use raft_platform::permissions::create;
+use raft_platform::fs::{allocate, remove_file};
 
 use super::data_dir::DataDir;
 use super::file_names::RESERVE_FILE;
@@ -23,33 +22,19 @@ impl DataDir {
 
     /// Creates the file and syncs it.
     pub(super) fn create_reserve(&self) -> io::Result<()> {
-        let unfinished = self.unfinished(RESERVE_FILE);
-        let made = create(&unfinished).and_then(|file| {
-            allocate(&file, RESERVE_BYTES)?;
-            sync_all(&file)
-        });
-        let named = made.and_then(|()| rename(&unfinished, self.file(RESERVE_FILE)));
-        if named.is_err() {
-            // Do not let the incomplete file use disk space.
-            let _ = remove_file(&unfinished);
-        }
-        named.and_then(|()| self.sync_directory())
+        self.create_atomically(RESERVE_FILE, |file| allocate(file, RESERVE_BYTES))?;
+        self.sync_directory()
     }
 
     /// Deletes the file. Returns whether it existed.
     pub(super) fn release_reserve(&self) -> bool {
-        match remove_file(self.file(RESERVE_FILE)) {
-            Ok(()) => {
-                tracing::warn!(
-                    target: LOG_TARGET,
-                    dir = %self.path().display(),
-                    "the disk is full: deleted the reserve"
-                );
-                // Ignore errors: if the name comes back after a crash, the file is deleted again.
-                let _ = self.sync_directory();
-                true
-            }
-            Err(_) => false,
+        let existed = remove_file(self.file(RESERVE_FILE)).is_ok();
+        if existed {
+            let dir = self.path().display();
+            tracing::warn!(target: LOG_TARGET, %dir, "the disk is full: deleted the reserve");
+            // Ignore errors: if the name comes back after a crash, the file is deleted again.
+            let _ = self.sync_directory();
         }
+        existed
     }
 }

@@ -19,29 +19,21 @@ use super::{Completion, open_files};
 use crate::system::threads::JobThread;
 
 /// The thread `raft-snapshot`. Dropping it finishes all submitted operations.
-pub(super) struct SnapshotIoThread(JobThread<(BackgroundSeq, BackgroundOp)>);
+pub(super) type SnapshotIoThread = JobThread<(BackgroundSeq, BackgroundOp)>;
 
-impl SnapshotIoThread {
-    pub(super) fn spawn(
-        dir: Arc<DataDir>,
-        completions: Arc<impl Fn(Completion) + Send + Sync + 'static>,
-    ) -> io::Result<SnapshotIoThread> {
-        let thread = JobThread::spawn("raft-snapshot", move |queue| {
-            let mut worker = SnapshotIoWorker { dir, open: None };
-            for (seq, op) in queue {
-                // Report a panic as a failure of this operation. Otherwise the node would wait forever.
-                let run = catch_unwind(AssertUnwindSafe(|| worker.execute(&op)));
-                let outcome = run.unwrap_or_else(|_| Err(worker.panic_error(&op)));
-                completions(Completion::Aside { seq, outcome });
-            }
-        });
-        thread.map(SnapshotIoThread)
-    }
-
-    pub(super) fn submit(&self, seq: BackgroundSeq, op: BackgroundOp) {
-        // Cannot fail: the thread ends only after the queue.
-        self.0.give((seq, op));
-    }
+pub(super) fn spawn(
+    dir: Arc<DataDir>,
+    completions: Arc<impl Fn(Completion) + Send + Sync + 'static>,
+) -> io::Result<SnapshotIoThread> {
+    SnapshotIoThread::spawn("raft-snapshot", move |queue| {
+        let mut worker = SnapshotIoWorker { dir, open: None };
+        for (seq, op) in queue {
+            // Report a panic as a failure of this operation. Otherwise the node would wait forever.
+            let run = catch_unwind(AssertUnwindSafe(|| worker.execute(&op)));
+            let outcome = run.unwrap_or_else(|_| Err(worker.panic_error(&op)));
+            completions(Completion::Aside { seq, outcome });
+        }
+    })
 }
 
 struct SnapshotIoWorker {
@@ -188,13 +180,13 @@ mod tests {
             let dir = Arc::new(DataDir::open(directory.path()).expect("usable"));
             let (sender, done) = mpsc::channel();
             let report = Arc::new(move |completion| drop(sender.send(completion)));
-            let background_io = SnapshotIoThread::spawn(dir, report).expect("a thread");
+            let background_io = spawn(dir, report).expect("a thread");
             Fixture { directory, background_io, done, last: 0 }
         }
 
         fn outcome(&mut self, op: BackgroundOp) -> BackgroundOutcome {
             self.last += 1;
-            self.background_io.submit(BackgroundSeq(self.last), op);
+            self.background_io.give((BackgroundSeq(self.last), op));
             match self.done.recv_timeout(TIMEOUT).expect("an answer") {
                 Completion::Aside { seq, outcome } => {
                     assert_eq!(seq, BackgroundSeq(self.last));

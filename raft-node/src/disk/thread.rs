@@ -13,7 +13,7 @@ use raft_fork::sync::{Condvar, Mutex};
 use super::data_dir::DataDir;
 use super::open_files::OpenFiles;
 use super::preallocate::SegmentPreallocator;
-use super::snapshot_io::SnapshotIoThread;
+use super::snapshot_io::{self, SnapshotIoThread};
 use super::{Completion, Disk, DiskFailure, Operation};
 use crate::api::metrics::NodeMetrics;
 use crate::system::threads;
@@ -72,18 +72,28 @@ impl DiskThread {
         let dir = Arc::new(dir);
         let preallocator = SegmentPreallocator::spawn(dir.clone())?;
         let completions = Arc::new(completions);
-        let background_io = SnapshotIoThread::spawn(dir.clone(), completions.clone())?;
+        let background_io = snapshot_io::spawn(dir.clone(), completions.clone())?;
         let work = move || {
-            let mut writer = LogWriter::new(dir, preallocator, metrics);
+            let mut writer = LogWriter {
+                has_reserve: dir.has_reserve(),
+                dir,
+                preallocator,
+                files: OpenFiles::default(),
+                metrics,
+                is_full: false,
+                is_gone: false,
+                next_check: Instant::now(),
+                queue: theirs,
+                completions,
+            };
             // Report a panic as a failure of the disk. Otherwise the node would wait forever.
-            let run = catch_unwind(AssertUnwindSafe(|| writer.run(&theirs, &*completions)));
-            let failure = match run {
+            let failure = match catch_unwind(AssertUnwindSafe(|| writer.run())) {
                 Ok(Ok(())) => return,
                 Ok(Err(failure)) => failure,
                 Err(_) => writer.panic_error(),
             };
-            theirs.fail();
-            completions(Completion::Failed(failure));
+            writer.queue.fail();
+            (writer.completions)(Completion::Failed(failure));
         };
         let thread = threads::spawn_inside("raft-disk", work)?;
         Ok(DiskHandle { queue, thread: Some(thread), background_io })
@@ -102,7 +112,8 @@ impl Disk for DiskHandle {
     }
 
     fn submit_aside(&self, seq: BackgroundSeq, op: BackgroundOp) {
-        self.background_io.submit(seq, op);
+        // Cannot fail: the thread ends only after the queue.
+        self.background_io.give((seq, op));
     }
 }
 
@@ -153,61 +164,42 @@ struct LogWriter {
     is_gone: bool,
     /// When to check the log's path and the free space again.
     next_check: Instant,
+    queue: Arc<BatchQueue>,
+    completions: Arc<dyn Fn(Completion) + Send + Sync>,
 }
 
 impl LogWriter {
-    fn new(dir: Arc<DataDir>, preallocator: SegmentPreallocator, metrics: Arc<NodeMetrics>) -> LogWriter {
-        let has_reserve = dir.has_reserve();
-        let files = OpenFiles::default();
-        let next_check = Instant::now();
-        LogWriter {
-            dir,
-            preallocator,
-            files,
-            metrics,
-            has_reserve,
-            is_full: false,
-            is_gone: false,
-            next_check,
-        }
-    }
-
-    fn run(&mut self, queue: &BatchQueue, completions: &impl Fn(Completion)) -> Result<(), DiskFailure> {
+    fn run(&mut self) -> Result<(), DiskFailure> {
         loop {
             let now = Instant::now();
             let is_due = self.next_check <= now;
             if is_due {
                 self.next_check = now + CHECK_INTERVAL;
-                self.check_log_path(completions);
+                self.check_log_path();
             }
             if !self.is_gone {
-                self.check_free_space(is_due, completions);
+                self.check_free_space(is_due);
             }
-            let Some(batches) = queue.take(self.next_check) else { return Ok(()) };
+            let Some(batches) = self.queue.take(self.next_check) else { return Ok(()) };
             let Some(last) = batches.back() else { continue };
             let last = last.seq;
             for op in batches.iter().flat_map(|batch| &batch.ops) {
-                self.execute(op, queue, completions)?;
+                self.execute(op)?;
             }
             if batches.iter().any(|batch| batch.sync) {
                 let started = Instant::now();
                 while let Err(failure) = self.files.flush(&self.dir) {
-                    self.wait_for_space(failure, queue, completions)?;
+                    self.wait_for_space(failure)?;
                 }
                 self.metrics.synced(started.elapsed());
                 // A sync of a deleted file succeeds. The replica must know before it acknowledges the batch.
-                self.check_log_path(completions);
+                self.check_log_path();
             }
-            completions(Completion::Persisted(last));
+            (self.completions)(Completion::Persisted(last));
         }
     }
 
-    fn execute(
-        &mut self,
-        op: &DiskOp,
-        queue: &BatchQueue,
-        completions: &impl Fn(Completion),
-    ) -> Result<(), DiskFailure> {
+    fn execute(&mut self, op: &DiskOp) -> Result<(), DiskFailure> {
         match op {
             DiskOp::Prepare { file, size, head } => {
                 self.files.forget(file);
@@ -218,10 +210,10 @@ impl LogWriter {
                 if let DiskOp::Write { data, .. } = op {
                     self.preallocator.note_write(data.len());
                 }
-                self.wait_for(file, queue, completions)?;
+                self.wait_for(file)?;
                 // Some file systems copy data on each write, so even a prepared segment may need space.
                 while let Err(failure) = self.files.apply(&self.dir, op) {
-                    self.wait_for_retry(failure, queue, completions)?;
+                    self.wait_for_retry(failure)?;
                 }
                 Ok(())
             }
@@ -231,17 +223,12 @@ impl LogWriter {
     /// Waits until a requested file exists. If it could not be created, the thread retries: the file was
     /// requested long ago, and has no data yet. If that fails too because the disk is full, the thread
     /// deletes the reserve, and finally waits until the operator has freed disk space.
-    fn wait_for(
-        &mut self,
-        file: &str,
-        queue: &BatchQueue,
-        completions: &impl Fn(Completion),
-    ) -> Result<(), DiskFailure> {
+    fn wait_for(&mut self, file: &str) -> Result<(), DiskFailure> {
         let mut attempts = 0;
         while let Err(failure) = self.preallocator.wait(file) {
             attempts += 1;
             if attempts > 1 {
-                self.wait_for_retry(failure, queue, completions)?;
+                self.wait_for_retry(failure)?;
             }
             self.preallocator.retry_failed();
         }
@@ -250,18 +237,13 @@ impl LogWriter {
 
     /// Waits until a failed operation can be retried. If the log has left its path, that is when it is back:
     /// the node must keep running, because its memory may have the last copy of the data.
-    fn wait_for_retry(
-        &mut self,
-        failure: DiskFailure,
-        queue: &BatchQueue,
-        completions: &impl Fn(Completion),
-    ) -> Result<(), DiskFailure> {
-        self.check_log_path(completions);
+    fn wait_for_retry(&mut self, failure: DiskFailure) -> Result<(), DiskFailure> {
+        self.check_log_path();
         if !self.is_gone {
-            return self.wait_for_space(failure, queue, completions);
+            return self.wait_for_space(failure);
         }
-        while self.is_gone && queue.pause(CHECK_INTERVAL) {
-            self.check_log_path(completions);
+        while self.is_gone && self.queue.pause(CHECK_INTERVAL) {
+            self.check_log_path();
         }
         if self.is_gone { Err(failure) } else { Ok(()) }
     }
@@ -269,44 +251,39 @@ impl LogWriter {
     /// Waits until an operation that failed on a full disk can be retried. If the reserve would help, deletes
     /// it and returns at once. Otherwise returns after a pause. Returns the failure if it has another cause,
     /// or if the queue was closed.
-    fn wait_for_space(
-        &mut self,
-        failure: DiskFailure,
-        queue: &BatchQueue,
-        completions: &impl Fn(Completion),
-    ) -> Result<(), DiskFailure> {
+    fn wait_for_space(&mut self, failure: DiskFailure) -> Result<(), DiskFailure> {
         if !failure.disk_full {
             return Err(failure);
         }
-        self.report_full(failure.clone(), completions);
+        self.report_full(failure.clone());
         let has_more_space = !failure.is_process_limit() && self.release_reserve();
-        if has_more_space || queue.pause(CHECK_INTERVAL) { Ok(()) } else { Err(failure) }
+        if has_more_space || self.queue.pause(CHECK_INTERVAL) { Ok(()) } else { Err(failure) }
     }
 
     /// Reports that the log has left its path, or is back.
-    fn check_log_path(&mut self, completions: &impl Fn(Completion)) {
+    fn check_log_path(&mut self) {
         let gone = self.files.gone(&self.dir);
         if self.is_gone != gone.is_some() {
             self.is_gone = gone.is_some();
             // This report replaces that of a full disk.
             self.is_full = false;
-            completions(gone.map_or(Completion::HasRoom, Completion::Full));
+            (self.completions)(gone.map_or(Completion::HasRoom, Completion::Full));
         }
     }
 
     /// Reports a full disk, and periodically checks for free space. Reports recovery once all files and the
     /// reserve exist. Does not report a disk on which only the reserve is missing.
-    fn check_free_space(&mut self, is_due: bool, completions: &impl Fn(Completion)) {
+    fn check_free_space(&mut self, is_due: bool) {
         let space_error = self.preallocator.space_error();
         if let Some(failure) = space_error.clone() {
-            self.report_full(failure, completions);
+            self.report_full(failure);
         }
         if self.preallocator.is_busy() {
             // Wait for the result.
         } else if space_error.is_none() && (self.has_reserve || self.dir.has_reserve()) {
             self.has_reserve = true;
             if std::mem::take(&mut self.is_full) {
-                completions(Completion::HasRoom);
+                (self.completions)(Completion::HasRoom);
             }
         } else if is_due {
             match space_error {
@@ -316,7 +293,7 @@ impl LogWriter {
         }
     }
 
-    fn report_full(&mut self, failure: DiskFailure, completions: &impl Fn(Completion)) {
+    fn report_full(&mut self, failure: DiskFailure) {
         if self.is_gone {
             return;
         }
@@ -326,7 +303,7 @@ impl LogWriter {
         }
         if !std::mem::replace(&mut self.is_full, true) {
             self.next_check = Instant::now() + CHECK_INTERVAL;
-            completions(Completion::Full(failure));
+            (self.completions)(Completion::Full(failure));
         }
     }
 

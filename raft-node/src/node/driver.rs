@@ -38,7 +38,7 @@ use crate::api::error::RequestError;
 use crate::api::readiness::StatusReport;
 use crate::disk::recorder::Recorder;
 use crate::disk::{Completion, Disk};
-use crate::node::transport::{LinkStates, OutgoingQueues, PeerConnections};
+use crate::node::transport::{OutgoingQueues, PeerConnections};
 use crate::settings::with_setting_names;
 use input_receiver::{InputReceiver, LastIteration};
 use leaderless_warning::LeaderlessWarning;
@@ -71,7 +71,6 @@ pub(super) struct Driver {
     outgoing: OutgoingQueues,
     streams: PeerConnections,
     membership: members::MembershipCache,
-    states: LinkStates,
     votes: VoteLatencies,
     lifecycle: watch::Sender<Lifecycle>,
     /// Inputs that the loop has received but not handled.
@@ -98,10 +97,9 @@ impl Driver {
         recorder: Recorder,
         disk: Box<dyn Disk>,
         streams: PeerConnections,
-        states: LinkStates,
         lifecycle: watch::Sender<Lifecycle>,
     ) -> Driver {
-        let now = elapsed(node.shared.origin);
+        let now = node.now();
         let watchers = Arc::clone(&node.shared.watchers);
         let limiter = RequestLimiter::new(node.config().limits, Arc::clone(&node.shared.metrics));
         Driver {
@@ -113,7 +111,6 @@ impl Driver {
             outgoing: OutgoingQueues::default(),
             streams,
             membership: members::MembershipCache::default(),
-            states,
             votes: VoteLatencies::default(),
             lifecycle,
             pending: VecDeque::new(),
@@ -141,7 +138,7 @@ impl Driver {
         completions: mpsc::UnboundedReceiver<Completion>,
     ) -> Result<(), FailedNode> {
         let mut receiver = InputReceiver::new(inbox, completions);
-        let mut turn = catch_unwind(AssertUnwindSafe(|| self.act(self.now())));
+        let mut turn = catch_unwind(AssertUnwindSafe(|| self.act(self.node.now())));
         loop {
             let has_messages = match turn {
                 Ok(has_messages) => has_messages,
@@ -188,7 +185,7 @@ impl Driver {
     /// Handles the received inputs, up to the limit of an iteration, then executes the replica's actions.
     /// Returns whether there are messages for peers.
     fn turn(&mut self, inputs: &mut Vec<Input>, done: &mut Vec<Completion>) -> bool {
-        let now = self.now();
+        let now = self.node.now();
         for completion in done.drain(..) {
             self.handle_completion(now, completion);
         }
@@ -207,7 +204,7 @@ impl Driver {
         // Tasks run in the order in which they are woken, so the messages leave before the changes.
         self.notify_watchers(now);
         self.warn_if_leaderless(now);
-        let took = self.now().since(now);
+        let took = self.node.now().since(now);
         self.node.shared.loop_latency.turn(took);
         if took > SLOW_ITERATION {
             tracing::warn!(
@@ -223,10 +220,6 @@ impl Driver {
         self.recorder.step(now, &event);
         self.history.before_step(now, &self.replica, &event);
         self.replica.step(now, event);
-    }
-
-    fn now(&self) -> Time {
-        elapsed(self.node.shared.origin)
     }
 
     /// Passes an input to the replica. Returns `Break` if this iteration has done enough.
@@ -285,7 +278,7 @@ impl Driver {
                 self.node.shared.watchers.end(&RequestError::ShuttingDown, true);
                 Event::Stop { deadline: now + shutdown::stop_timeout(self.replica.consensus()) }
             }
-            Input::ReadHistory { subscription } => return self.read_history(now, &subscription),
+            Input::ReadHistory(subscription) => return self.read_history(now, &subscription),
             request => {
                 self.answer(now, request);
                 return ControlFlow::Continue(());
@@ -299,33 +292,32 @@ impl Driver {
         if let Some(store) = self.replica.machine() {
             self.dispatcher.read_history(store, subscription);
         }
-        let spent = || elapsed(self.node.shared.origin).since(now);
-        let is_full = self.budget.is_full_with(MessageCost::Part, spent);
+        let is_full = self.budget.is_full_with(MessageCost::Part, || self.node.now().since(now));
         if is_full { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
     }
 
     /// Responds to requests for the node's status, history or log.
     fn answer(&self, now: Time, query: Input) {
         match query {
-            Input::Status { respond } => {
-                let status = status::of(&self.node, &self.replica, &self.states, self.explain().reasons, now);
+            Input::Status(respond) => {
+                let status = status::of(&self.node, &self.replica, self.explain().reasons, now);
                 let _ = respond.send(StatusReport { status, readiness: self.readiness() });
             }
-            Input::Explain { respond } => {
+            Input::Explain(respond) => {
                 let _ = respond.send(self.explain());
             }
             Input::History { since, with_text, respond } => {
-                let _ = respond.send(self.history.report(self.now(), &self.replica, since, with_text));
+                let _ = respond.send(self.history.report(self.node.now(), &self.replica, since, with_text));
             }
             Input::Handshake { peer, level, respond } => {
                 let consensus = self.replica.consensus();
                 let _ = respond.send((consensus.route_to(&peer), consensus.disk_report(level)));
             }
-            Input::FailedUpgrades { respond } => {
+            Input::FailedUpgrades(respond) => {
                 let failed = self.replica.failed_upgrades();
                 let _ = respond.send(failed.map(|(name, _, error)| (name.into(), error.into())).collect());
             }
-            Input::Beginning { respond } => {
+            Input::Beginning(respond) => {
                 let _ = respond.send(beginning(&self.replica));
             }
             Input::Entries { first, last, respond } => {
@@ -343,7 +335,6 @@ impl Driver {
         messages: Vec<Message>,
     ) -> ControlFlow<()> {
         let mut messages = messages.into_iter();
-        let origin = self.node.shared.origin;
         for message in messages.by_ref() {
             if let Some(refusal) = self.limiter.refuse_forwarded(&self.replica, &message) {
                 self.outgoing.push(&from, &refusal);
@@ -353,7 +344,7 @@ impl Driver {
             self.votes.received(&from, &message, now);
             self.replay.received(&message);
             self.step(now, Event::Received { from: from.clone(), incarnation, message });
-            if self.budget.is_full_with(cost, || elapsed(origin).since(now)) {
+            if self.budget.is_full_with(cost, || self.node.now().since(now)) {
                 if messages.len() > 0 {
                     let messages = messages.collect();
                     self.pending.push_front(Input::Received { from, incarnation, messages });
@@ -378,10 +369,10 @@ impl Driver {
         let found = explain::of(explain::NodeView {
             config: self.node.config(),
             replica: &self.replica,
-            states: &self.states,
+            states: self.node.links(),
             votes: &self.votes,
             metrics: self.node.node_metrics(),
-            now: self.now(),
+            now: self.node.now(),
             acceptor: self.node.acceptor(),
             objects: self.node.objects(),
         });
@@ -421,7 +412,7 @@ impl Driver {
         for action in actions.drain(..) {
             match action {
                 Action::Send { to, message } => {
-                    self.votes.sent(&message, || elapsed(self.node.shared.origin));
+                    self.votes.sent(&message, || self.node.now());
                     self.outgoing.push(&to, &message);
                 }
                 Action::Disk(batch) => {
@@ -455,7 +446,7 @@ impl Driver {
             // The metrics describe the cluster, and would blame it for a slow object's code.
             Some(Waiter::Proposer(respond, _)) if self.node.objects().any_is_slow() => respond,
             Some(Waiter::Writer(respond, since) | Waiter::Proposer(respond, since)) => {
-                let (now, instant) = *cache.time.get_or_insert_with(|| (self.now(), Instant::now()));
+                let (now, instant) = *cache.time.get_or_insert_with(|| (self.node.now(), Instant::now()));
                 self.node.node_metrics().answered(&reply, now.since(since), instant);
                 respond
             }
@@ -522,7 +513,7 @@ impl Driver {
                 tracing::error!("this member's disk was rolled back: {peer} knows of later writes. {advice}");
             }
             Notice::LevelRaised { level } => {
-                self.states.set_level(*level);
+                self.node.links().set_level(*level);
                 tracing::info!("the cluster version is now {level}");
             }
             Notice::Unwelcome { peer, reason } => {

@@ -47,7 +47,7 @@ impl FailedNode {
             Input::Propose { respond, .. }
             | Input::Query { respond, .. }
             | Input::Administer { respond, .. } => respond.send(refusal()),
-            Input::Beginning { respond } => {
+            Input::Beginning(respond) => {
                 let _ = respond.send(beginning(&self.replica));
             }
             Input::Entries { first, last, respond } => {

@@ -27,8 +27,7 @@ impl Node {
         if !self.sees_object_errors() {
             redact_history(&mut report);
         }
-        let uptime = super::driver::elapsed(self.shared.origin);
-        let origin_us = unix_micros().saturating_sub(uptime.as_micros());
+        let origin_us = unix_micros().saturating_sub(self.now().as_micros());
         Ok(Report { run: self.shared.process >> (u64::BITS - RUN_BITS), origin_us, ..report })
     }
 

@@ -31,7 +31,7 @@ impl super::Node {
     pub(crate) fn history_age(&self) -> Duration {
         match self.node_metrics().history_since.get() {
             0 => Duration::ZERO,
-            since => super::driver::elapsed(self.shared.origin).since(Time::from_micros(since)),
+            since => self.now().since(Time::from_micros(since)),
         }
     }
 }

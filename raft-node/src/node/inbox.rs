@@ -41,16 +41,10 @@ pub(crate) enum Input {
         call: Call,
         respond: oneshot::Sender<CallReply>,
     },
-    Status {
-        respond: oneshot::Sender<StatusReport>,
-    },
-    Explain {
-        respond: oneshot::Sender<Explanation>,
-    },
+    Status(oneshot::Sender<StatusReport>),
+    Explain(oneshot::Sender<Explanation>),
     /// Requests the names of the objects whose migration has failed, each with the error.
-    FailedUpgrades {
-        respond: oneshot::Sender<Vec<(String, String)>>,
-    },
+    FailedUpgrades(oneshot::Sender<Vec<(String, String)>>),
     /// Requests the event history after `since`. Log entries show keys only if `with_text` is set.
     History {
         since: u64,
@@ -58,9 +52,7 @@ pub(crate) enum Input {
         respond: oneshot::Sender<Report>,
     },
     /// Requests the entry before the log's first, and the oldest snapshot that the log continues.
-    Beginning {
-        respond: oneshot::Sender<(EntryId, Option<EntryId>)>,
-    },
+    Beginning(oneshot::Sender<(EntryId, Option<EntryId>)>),
     /// Requests entries from `first` to `last`. The answer may have only some of them, and is empty if there
     /// are none.
     Entries {
@@ -93,9 +85,7 @@ pub(crate) enum Input {
         process_died: bool,
     },
     /// A watcher needs changes from the history.
-    ReadHistory {
-        subscription: Arc<Subscription>,
-    },
+    ReadHistory(Arc<Subscription>),
     /// The state machine has finished work on its own thread.
     MachineReady,
     /// A member responds at this address.

@@ -1,12 +1,13 @@
 //! Asks a cluster to add this node (`--join`).
 
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use raft_core::types::{ClusterId, NodeId};
 
 use super::{Input, Node};
 use crate::client::{Client, ClientConfig, ClientError, Member, NewMember, Status};
-use crate::settings::config::{Config, Storage};
+use crate::settings::config::Config;
 use crate::settings::with_setting_names;
 
 /// The timeout for one request. The response comes once this node has caught up and can vote.
@@ -101,10 +102,7 @@ async fn detect_other_cluster(node: &Node, own: ClusterId) -> Option<String> {
         }
         match others.first() {
             Some((endpoint, _, theirs)) if same.is_empty() && began.elapsed() >= max_wait => {
-                let data = match &config.storage {
-                    Storage::Directory(path) => path.display().to_string(),
-                    Storage::Ephemeral => "memory".to_owned(),
-                };
+                let data = config.storage.directory().map_or("memory".into(), Path::to_string_lossy);
                 return Some(format!(
                     "the data in {data} belongs to cluster {own}, which has no leader, but --join names \
                      cluster {theirs}, at {endpoint}. Check which of the two has the data that you want. \
@@ -175,7 +173,7 @@ async fn request_membership(node: &Node, all: &Client, wanted: &NewMember) -> Re
     } else {
         client(node, endpoints, JOIN_TIMEOUT)?
     };
-    match &node.shared.join_state.replaces {
+    match &node.options().replace {
         Some(old) => replace(node, &client, wanted, old.as_str()).await,
         None => client.add_member(wanted).await.map(drop),
     }
@@ -236,6 +234,7 @@ mod tests {
     use super::*;
     use crate::node::tests::alone;
     use crate::settings::access::{Access, AccessMode};
+    use crate::settings::config::Storage;
 
     #[tokio::test]
     async fn a_refused_token_is_followed_by_the_next_at_once() {

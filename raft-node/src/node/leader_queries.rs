@@ -30,11 +30,8 @@ impl Node {
     /// permissions of the node, so check those of the caller first.
     pub(crate) async fn ask_leader<T: DeserializeOwned>(&self, target: String) -> Option<T> {
         let (answer, answered) = oneshot::channel();
-        self.shared
-            .leader_queries
-            .get()?
-            .try_send(LeaderQuery { target, until: Instant::now() + QUERY_TIMEOUT, answer })
-            .ok()?;
+        let queue = self.shared.leader_queries.get()?;
+        queue.try_send(LeaderQuery { target, until: Instant::now() + QUERY_TIMEOUT, answer }).ok()?;
         serde_json::from_str(answered.await.ok()?.get()).ok()
     }
 
@@ -64,9 +61,8 @@ impl Node {
         let leader = self.leader().leader_id?;
         let address = self.members().members.into_iter().find(|member| member.node_id == leader)?.address;
         if kept.as_ref().is_none_or(|probe| probe.address() != address) {
-            *kept = Some(Arc::new(
-                Probe::new(&address, self.connector(), self.authenticator().own_tokens()).ok()?,
-            ));
+            let probe = Probe::new(&address, self.connector(), self.authenticator().own_tokens()).ok()?;
+            *kept = Some(Arc::new(probe));
         }
         kept.clone()
     }

@@ -17,7 +17,6 @@ use crate::api::metrics::NodeMetrics;
 use crate::settings::limits::Limits;
 
 pub(super) struct RequestLimiter {
-    requests: usize,
     /// `None` if the store's size is unlimited.
     quota: Option<Quota>,
     limits: Limits,
@@ -32,12 +31,12 @@ impl RequestLimiter {
         };
         let quota = Quota { keys: max(limits.keys, 1), bytes: max(limits.store_mib, 1 << 20) };
         let is_limited = quota != Quota { keys: u64::MAX, bytes: u64::MAX };
-        RequestLimiter { requests: limits.requests, quota: is_limited.then_some(quota), limits, metrics }
+        RequestLimiter { quota: is_limited.then_some(quota), limits, metrics }
     }
 
     /// Returns a rejection if the number of `open` requests has reached the limit.
     pub(super) fn refuse(&self, open: usize) -> Option<NodeReply> {
-        if open < self.requests {
+        if open < self.limits.requests {
             return None;
         }
         self.metrics.overloaded.add_one();

@@ -6,11 +6,11 @@ use std::path::Path;
 use raft_platform::net::command_to_find_listener;
 
 use super::listen_address;
-use super::port_owner::{PortOwner, describe_other_node};
+use super::port_owner::{describe_other_node, describe_related_process};
 use crate::api::error::StartError;
 use crate::network::sockets;
 use crate::settings::ServerOptions;
-use crate::settings::config::{Config, Storage, parse_host, split_address};
+use crate::settings::config::{Config, parse_host, split_address};
 
 /// The sockets on which a node listens.
 pub(crate) struct Listeners<T = tokio::net::TcpListener> {
@@ -27,10 +27,7 @@ impl Listeners<TcpListener> {
         config: &Config,
         options: &ServerOptions,
     ) -> Result<(Self, SocketAddr), StartError> {
-        let data_dir = match &config.storage {
-            Storage::Directory(path) => Some(path.as_path()),
-            Storage::Ephemeral => None,
-        };
+        let data_dir = config.storage.directory();
         let main = early.map_or_else(|| listen_for(parse_host(&config.host)?, config.port, data_dir), Ok)?;
         let listens_on = listen_address::check(config, main.local_addr()?)?;
         let listen_at = |address: &String| {
@@ -84,7 +81,7 @@ fn explain_bind(error: &std::io::Error, address: SocketAddr, data_dir: Option<&P
     match error.kind() {
         std::io::ErrorKind::AddrInUse => {
             let node = data_dir.and_then(|own| describe_other_node(address, own));
-            let holder = node.or_else(|| PortOwner::of(address).map(PortOwner::advice));
+            let holder = node.or_else(|| describe_related_process(address));
             let command = command_to_find_listener(port);
             holder.unwrap_or_else(|| {
                 format!("the port is in use; stop what listens there ({command} shows it) or choose another")

@@ -130,10 +130,8 @@ impl Node {
             let (Page { items, more, .. }, shown) = self.part(part, revision, options).await?;
             let Some(last) = items.last().map(|item| item.key.clone()) else { return Ok((more, shown)) };
             let mut items = items.into_iter();
-            while let Some(item) = items.next() {
-                if !take(item) {
-                    return Ok((more || items.len() > 0, shown));
-                }
+            if !items.all(&mut take) {
+                return Ok((more || items.len() > 0, shown));
             }
             if !more {
                 return Ok((false, shown));

@@ -379,9 +379,7 @@ impl Node {
 
     /// Returns once the node has failed.
     pub(crate) async fn until_failed(&self) {
-        let mut lifecycle = self.shared.lifecycle.clone();
-        let failed = lifecycle.wait_for(|lifecycle| matches!(lifecycle, Lifecycle::Failed(_))).await.is_ok();
-        if !failed {
+        if self.stopped_or_failed().await.is_none() {
             // The node has stopped, and the caller is about to be dropped too.
             std::future::pending::<()>().await;
         }
@@ -401,7 +399,7 @@ impl Node {
 
     /// As [`Node::status`], with the readiness.
     pub(crate) async fn status_report(&self) -> StatusReport {
-        let response = self.request_report(|respond| Input::Status { respond });
+        let response = self.request_report(Input::Status);
         // Boxed, because this future's size would otherwise be added to that of every request.
         match Box::pin(self.unless_hung(response)).await {
             Some(mut report) => {
@@ -412,8 +410,7 @@ impl Node {
             None => {
                 let failure = Box::pin(self.failure_reason()).await;
                 let problems = self.explain_unresponsive(failure.as_deref()).reasons;
-                let status =
-                    status::of_unresponsive(self, problems, failure, driver::elapsed(self.shared.origin));
+                let status = status::of_unresponsive(self, problems, failure);
                 StatusReport { status, readiness: status::readiness_of_unresponsive(self) }
             }
         }
@@ -432,7 +429,7 @@ impl Node {
 
     /// Explains why there is no leader, and what would help.
     pub async fn explain(&self) -> Explanation {
-        let response = self.request_report(|respond| Input::Explain { respond });
+        let response = self.request_report(Input::Explain);
         match Box::pin(self.unless_hung(response)).await {
             Some(mut explanation) => {
                 if let Some(reason) = self.drain_reason() {

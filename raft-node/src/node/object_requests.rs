@@ -384,7 +384,7 @@ impl Node {
 
     /// Returns the names of the objects whose migration has failed, each with the error.
     pub(crate) async fn failed_upgrades(&self) -> Vec<(String, String)> {
-        let response = self.request_report(|respond| super::Input::FailedUpgrades { respond });
+        let response = self.request_report(super::Input::FailedUpgrades);
         self.unless_hung(response).await.unwrap_or_default()
     }
 

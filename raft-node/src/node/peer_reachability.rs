@@ -66,11 +66,8 @@ pub(super) fn unreachable(
             format!("Start {peer} there if its host still exists. Otherwise replace it.")
         }
         ConnectFailureKind::Silent => {
-            return silent(
-                consensus,
-                peer,
-                format!("{peer} is connected but has not responded at {address}: {error}"),
-            );
+            let detail = format!("{peer} is connected but has not responded at {address}: {error}");
+            return silent(consensus, peer, detail);
         }
         ConnectFailureKind::Refusal if never_joined(consensus, peer) => format!(
             "Start {peer} with {flag} at an address of its own, or remove it with raft-server client members \

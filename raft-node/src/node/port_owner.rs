@@ -37,45 +37,24 @@ pub(super) fn describe_other_node(address: SocketAddr, own: &Path) -> Option<Str
     })
 }
 
-/// A process that listens on the port, and that the user may not suspect.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum PortOwner {
-    /// This process, which already runs another node.
-    Itself,
-    /// The parent process. Development servers that reload a program start it in a child process.
-    Parent(u32),
-    /// Another child of the same parent, with the same program. Web servers run it in several workers.
-    Sibling(u32),
-}
-
-impl PortOwner {
-    /// Checks whether this process, its parent or a sibling listens on the address. This works only on Linux.
-    pub(super) fn of(address: SocketAddr) -> Option<PortOwner> {
-        let id = related_listener(address)?;
-        Some(match id {
-            id if id == std::process::id() => PortOwner::Itself,
-            id if Some(id) == parent_id() => PortOwner::Parent(id),
-            id => PortOwner::Sibling(id),
-        })
-    }
-
-    /// Returns what the user can do.
-    pub(super) fn advice(self) -> String {
-        match self {
-            PortOwner::Itself => {
-                "this very process listens there already: stop its other node first, or choose \
-                               another port. In a notebook, a cell that is run twice starts a second node"
-                    .to_owned()
-            }
-            PortOwner::Parent(id) => format!(
-                "the port is in use: the parent of this process ({id}) listens there. Start the node in one \
-                 of the two only. Development servers that reload a program run it in both"
-            ),
-            PortOwner::Sibling(id) => format!(
-                "the port is in use: process {id} listens there, another child of the same parent. Web \
-                 servers run a program in each of their workers: run the node as a process of its own, with \
-                 a client in each worker"
-            ),
-        }
-    }
+/// Says what to do if a process that the user may not suspect listens on the address: this one, its parent,
+/// or another child of that parent with the same program. This works only on Linux.
+pub(super) fn describe_related_process(address: SocketAddr) -> Option<String> {
+    let id = related_listener(address)?;
+    Some(if id == std::process::id() {
+        "this very process listens there already: stop its other node first, or choose another port. In a \
+         notebook, a cell that is run twice starts a second node"
+            .to_owned()
+    } else if Some(id) == parent_id() {
+        format!(
+            "the port is in use: the parent of this process ({id}) listens there. Start the node in one of \
+             the two only. Development servers that reload a program run it in both"
+        )
+    } else {
+        format!(
+            "the port is in use: process {id} listens there, another child of the same parent. Web servers \
+             run a program in each of their workers: run the node as a process of its own, with a client in \
+             each worker"
+        )
+    })
 }

@@ -18,9 +18,13 @@ use super::{Input, Node, NodeReply, ReadOptions, RequestError, WriteOptions, dri
 type ResponseReceiver<T = NodeReply> = oneshot::Receiver<T>;
 
 impl Node {
+    /// Returns the replica's time, which begins with the node's start.
+    pub(super) fn now(&self) -> Time {
+        driver::elapsed(self.shared.origin)
+    }
+
     pub(super) fn deadline(&self, timeout: Option<Duration>) -> Time {
-        let now = driver::elapsed(self.shared.origin);
-        now + timeout.unwrap_or(self.shared.config.request_timeout)
+        self.now() + timeout.unwrap_or(self.shared.config.request_timeout)
     }
 
     /// Passes a command to the replica.

@@ -65,10 +65,8 @@ impl Node {
         let revoke = |lease, timeout| async move {
             Ok(self.revoke_lease(lease, WriteOptions { session: None, timeout: Some(timeout) }).await?)
         };
-        Ok(Builder::new_current_thread()
-            .enable_time()
-            .build()?
-            .block_on(leases.run(REVOKE_TIMEOUT, revoke))?)
+        let runtime = Builder::new_current_thread().enable_time().build()?;
+        Ok(runtime.block_on(leases.run(REVOKE_TIMEOUT, revoke))?)
     }
 
     /// Makes [`Node::ready`] and `GET /readyz` fail from now on, while the node continues to serve requests.

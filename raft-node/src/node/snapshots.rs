@@ -16,7 +16,7 @@ use tokio::sync::watch;
 
 use super::availability::Unavailable;
 use super::timeouts::within;
-use super::{Consistency, Input, Lifecycle, Node};
+use super::{Consistency, Input, Node};
 use crate::api::error::RequestError;
 use crate::disk::offline::verify_snapshot;
 use crate::disk::{MemoryFiles, ReadOnlyDir};
@@ -135,6 +135,7 @@ impl Node {
         consistency: Consistency,
         timeout: Option<Duration>,
     ) -> Result<Backup, RequestError> {
+        let limit = timeout.unwrap_or(self.config().request_timeout);
         if consistency == Consistency::Stale {
             // The snapshot files went with the directory.
             if self.unavailable() == Some(Unavailable::DirectoryGone) {
@@ -143,10 +144,9 @@ impl Node {
                     return Ok(Backup { index, source: Some(source), offset: 0 });
                 }
             }
-            return self.stale_backup(timeout.unwrap_or(self.config().request_timeout)).await;
+            return self.stale_backup(limit).await;
         }
         let begun = Instant::now();
-        let limit = timeout.unwrap_or(self.config().request_timeout);
         loop {
             let left = || limit.saturating_sub(begun.elapsed());
             let index = self.snapshot(Some(left())).await?.index;
@@ -175,14 +175,11 @@ impl Node {
                 }
                 let verify = move || verify_snapshot(&directory, index).map_err(io::Error::other);
                 let was_intact = corruption.is_none();
-                corruption = unblocked(verify)
-                    .await
-                    .err()
-                    .map(|error| format!("the snapshot at index {index} is unusable: {error}"));
+                let unusable = |error| format!("the snapshot at index {index} is unusable: {error}");
+                corruption = unblocked(verify).await.err().map(unusable);
                 if corruption.is_some() && was_intact {
-                    drop(
-                        self.shared.inbox.send(Input::Observed(Observation::CorruptSnapshot { index })).await,
-                    );
+                    let observation = Observation::CorruptSnapshot { index };
+                    let _ = self.shared.inbox.send(Input::Observed(observation)).await;
                 }
                 if corruption.is_none() || progress.changed().await.is_err() {
                     return;
@@ -200,11 +197,10 @@ impl Node {
     /// Waits until this node has a snapshot at `index` or later, or has failed to take one.
     async fn has_snapshot(&self, index: LogIndex) -> Result<SnapshotProgress, RequestError> {
         let mut snapshots = self.shared.snapshots.progress.subscribe();
-        let mut lifecycle = self.shared.lifecycle.clone();
         let settled = snapshots.wait_for(|progress| progress.index >= index || progress.missed >= index);
         tokio::select! {
             Ok(progress) = settled => Ok(progress.clone()),
-            _ = lifecycle.wait_for(|lifecycle| *lifecycle != Lifecycle::Running) => Err(self.gone()),
+            _ = self.stopped_or_failed() => Err(self.gone()),
         }
     }
 
@@ -241,11 +237,9 @@ impl Node {
         let entries = match (part, &self.config().storage) {
             (Some(LogPart::Stored(stored, terms)), Storage::Directory(directory)) => {
                 let directory = ReadOnlyDir::new(directory);
-                let read = unblocked(move || {
-                    read_entries(&directory, &stored, READ_BYTES).map_err(io::Error::other)
-                })
-                .await;
-                let read = read.map_err(|error| RequestError::Failed { reason: error.to_string() })?;
+                let read = move || read_entries(&directory, &stored, READ_BYTES).map_err(io::Error::other);
+                let failed = |error: io::Error| RequestError::Failed { reason: error.to_string() };
+                let read = unblocked(read).await.map_err(failed)?;
                 // What follows may have been replaced.
                 let ours = read.into_iter().zip(terms).take_while(|(entry, term)| entry.term == *term);
                 ours.map(|(entry, _)| entry).collect()
@@ -260,7 +254,7 @@ impl Node {
     pub(crate) async fn beginning(&self) -> Result<(EntryId, Option<SnapshotSource>), RequestError> {
         let mut tried = None;
         loop {
-            let found = self.request_report(|respond| Input::Beginning { respond }).await;
+            let found = self.request_report(Input::Beginning).await;
             let (base, oldest) = found.ok_or_else(|| self.gone())?;
             let Some(oldest) = oldest else { return Ok((base, None)) };
             if let Some(source) = self.open_snapshot(oldest.index) {

@@ -9,9 +9,9 @@
 //! remembers them.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 use std::time::Duration;
 
-use raft_core::replica::Replica;
 use raft_core::types::{ClusterId, NodeId};
 use raft_fork::sync::Mutex;
 use serde::Deserialize;
@@ -20,7 +20,7 @@ use tokio::sync::watch;
 use super::timeouts::sleep;
 use super::{Explanation, Node, Reason};
 use crate::client::Probe;
-use crate::settings::config::{Config, Storage};
+use crate::settings::config::Config;
 use crate::settings::with_setting_names;
 
 /// The released log target, which users' filters name.
@@ -39,8 +39,6 @@ const RECHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// Why the node is not, or not fully, in the cluster that it was started for.
 #[derive(Debug, Default)]
 pub(super) struct JoinState {
-    /// The member whose place it is to take.
-    pub(super) replaces: Option<NodeId>,
     /// It is meant to be a voter, but cannot vote yet.
     pub(super) awaits_vote: watch::Sender<bool>,
     /// It is in a different cluster.
@@ -61,10 +59,6 @@ impl Node {
 }
 
 impl JoinState {
-    pub(super) fn new(replaces: Option<NodeId>) -> JoinState {
-        JoinState { replaces, ..JoinState::default() }
-    }
-
     pub(super) fn reason(&self) -> Option<Reason> {
         self.other.lock().clone()
     }
@@ -89,12 +83,8 @@ impl JoinState {
     }
 }
 
-/// Returns the servers that are or were members of this node's cluster, as far as its disk tells.
-pub(super) fn known_members(replica: &Replica) -> BTreeSet<NodeId> {
-    replica.consensus().acquaintances().cloned().collect()
-}
-
-/// Probes the other nodes periodically, until the node stops.
+/// Probes the other nodes periodically, until the node stops. `known` are the servers that are or were
+/// members of this node's cluster, as far as its disk tells.
 pub(super) async fn detect_split_cluster(node: Node, mut known: BTreeSet<NodeId>) {
     let mut members = node.subscribe_members();
     let mut pause = INITIAL_BACKOFF;
@@ -114,13 +104,8 @@ pub(super) async fn detect_split_cluster(node: Node, mut known: BTreeSet<NodeId>
         let before = std::mem::replace(&mut *node.shared.join_state.other.lock(), found.clone());
         match found {
             Some(reason) if before.as_ref() != Some(&reason) => {
-                tracing::warn!(
-                    target: LOG_TARGET,
-                    code = reason.code,
-                    "{}. {}",
-                    reason.detail,
-                    reason.advice
-                );
+                let Reason { code, detail, advice, .. } = reason;
+                tracing::warn!(target: LOG_TARGET, code, "{detail}. {advice}");
             }
             None if before.is_some() => {
                 tracing::info!(target: LOG_TARGET, "the node is no longer in a separate cluster")
@@ -143,14 +128,10 @@ async fn find_other_cluster(node: &Node, known: &BTreeSet<NodeId>) -> Option<Rea
     let itself = config.advertised();
     let is_new = |(id, _): &(&NodeId, &String)| !known.contains(*id);
     let listed = config.peers.iter().filter(is_new).map(|(_, address)| address);
-    let endpoints: Vec<String> =
-        listed.chain(&config.join).filter(|other| **other != itself).cloned().collect();
-    if endpoints.is_empty() {
-        return None;
-    }
+    let endpoints = listed.chain(&config.join).filter(|other| **other != itself).cloned();
     let is_former = |id: &str| known.iter().any(|known| known.as_str() == id);
     let asked: Vec<_> =
-        endpoints.into_iter().map(|endpoint| tokio::spawn(probe_health(node.clone(), endpoint))).collect();
+        endpoints.map(|endpoint| tokio::spawn(probe_health(node.clone(), endpoint))).collect();
     for seen in asked {
         if let Ok(Some((endpoint, HealthResponse { node_id, cluster_id }))) = seen.await
             && cluster_id != own
@@ -179,10 +160,7 @@ async fn probe_health(node: Node, endpoint: String) -> Option<(String, HealthRes
 fn explain(config: &Config, endpoint: &str, other: &str) -> Reason {
     let node_id = &config.node_id;
     let itself = config.advertised();
-    let data = match &config.storage {
-        Storage::Directory(path) => path.display().to_string(),
-        Storage::Ephemeral => "its memory".to_owned(),
-    };
+    let data = config.storage.directory().map_or("its memory".into(), Path::to_string_lossy);
     let (detail, advice) = if config.join.is_empty() {
         let detail = format!(
             "{node_id} and {other}, at {endpoint}, are in --peers together, but each is in another cluster, \
@@ -211,7 +189,6 @@ fn explain(config: &Config, endpoint: &str, other: &str) -> Reason {
 
 #[cfg(test)]
 mod tests {
-    use std::path::Path;
     use std::time::Instant;
 
     use tokio::io::AsyncReadExt as _;
@@ -219,6 +196,7 @@ mod tests {
     use super::*;
     use crate::node::tests::alone;
     use crate::settings::access::{Access, AccessMode};
+    use crate::settings::config::Storage;
 
     fn at(directory: &Path, name: &str) -> Config {
         let node_id = NodeId::new(name).unwrap();

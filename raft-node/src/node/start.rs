@@ -26,7 +26,7 @@ use super::{
 use crate::api::error::StartError;
 use crate::api::metrics::NodeMetrics;
 use crate::disk::recorder::{self, Recorder};
-use crate::disk::{Completion, Disk, offline};
+use crate::disk::{Completion, Disk};
 use crate::machine::{MachineEvent, MachineSet};
 use crate::network::tls::TlsContext;
 use crate::node::access::{Authenticator, Caller};
@@ -35,7 +35,7 @@ use crate::node::transport::{LinkStates, PeerConnections};
 use crate::node::watchers::Watchers;
 use crate::settings::config::{Config, Storage};
 use crate::settings::{NodeBuilder, ServerOptions};
-use crate::system::threads;
+use crate::system::{threads, unix_micros};
 
 /// How long a stopped node waits for tasks on other threads that cannot be cancelled, such as resolving a
 /// host name.
@@ -133,7 +133,7 @@ fn start_here(
     let shared = Shared {
         leadership: watch::Sender::default(),
         leader_queries: Default::default(),
-        join_state: split_cluster::JoinState::new(server.replace.clone()),
+        join_state: split_cluster::JoinState::default(),
         members: watch::Sender::new(members::of_replica(&config, &replica)),
         unavailable: watch::Sender::new(super::availability::Unavailable::of(&replica)),
         is_starting: replica.is_starting().into(),
@@ -185,7 +185,7 @@ fn replica_of(
     options: Options,
 ) -> Replica {
     let mut replica = Replica::with_parts(stored.rebuilding_history(), machine, options);
-    replica.set_unix_time(Duration::from_micros(offline::unix_micros()));
+    replica.set_unix_time(Duration::from_micros(unix_micros()));
     replica.use_routes(config.peers.clone());
     if is_unknown {
         replica.wait_for_nobody();
@@ -268,19 +268,16 @@ fn bootstrap(config: &Config) -> Configuration {
 async fn run(parts: ThreadState, tasks: NodeTasks) -> Option<Runtime> {
     let ThreadState { node, replica, recorder, disk, completions, inbox, listeners, lifecycle } = parts;
     let config = node.config();
-    let states = node.links().clone();
-    let connector = node.connector().clone();
     let streams = PeerConnections::new(
         config,
-        connector,
+        node.connector().clone(),
         node.authenticator().node_tokens().cloned(),
         replica.consensus().incarnation(),
         node.process(),
-        states.clone(),
+        node.links().clone(),
         node.inbox(),
     );
     let (shut_down, shutting_down) = watch::channel(false);
-    let workers = (config.io_threads > 0).then(|| workers(config.io_threads));
     let serve = {
         let node = node.clone();
         async move {
@@ -291,7 +288,7 @@ async fn run(parts: ThreadState, tasks: NodeTasks) -> Option<Runtime> {
             }
         }
     };
-    let workers = match workers.transpose() {
+    let workers = match (config.io_threads > 0).then(|| workers(config.io_threads)).transpose() {
         Ok(workers) => workers,
         Err(error) => {
             lifecycle
@@ -303,8 +300,9 @@ async fn run(parts: ThreadState, tasks: NodeTasks) -> Option<Runtime> {
         Some(workers) => workers.spawn(serve),
         None => tokio::spawn(serve),
     };
-    tokio::spawn(split_cluster::detect_split_cluster(node.clone(), split_cluster::known_members(&replica)));
-    let driver = Driver::new(node.clone(), replica, recorder, disk, streams, states, lifecycle.clone());
+    let known_members = replica.consensus().acquaintances().cloned().collect();
+    tokio::spawn(split_cluster::detect_split_cluster(node.clone(), known_members));
+    let driver = Driver::new(node.clone(), replica, recorder, disk, streams, lifecycle.clone());
     tokio::spawn((tasks.save_failure)(node.clone()));
     tokio::spawn(node.clone().require_tokens());
     if !config.join.is_empty() {

@@ -17,13 +17,7 @@ use crate::node::transport::LinkStates;
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 /// `problems` is what is wrong at present.
-pub(super) fn of(
-    node: &Node,
-    replica: &Replica,
-    states: &LinkStates,
-    problems: Vec<Reason>,
-    now: Time,
-) -> Status {
+pub(super) fn of(node: &Node, replica: &Replica, problems: Vec<Reason>, now: Time) -> Status {
     let config = node.config();
     let consensus = replica.consensus();
     let log = consensus.log();
@@ -55,17 +49,12 @@ pub(super) fn of(
         members: members::of_replica(config, replica).members,
         snapshots: replica.snapshots(),
         problems,
-        peers: peers(replica, states, now),
+        peers: peers(replica, node.links(), now),
     }
 }
 
 /// Returns the status of a node whose thread does not respond. `problems` says why.
-pub(super) fn of_unresponsive(
-    node: &Node,
-    problems: Vec<Reason>,
-    failure: Option<String>,
-    now: Time,
-) -> Status {
+pub(super) fn of_unresponsive(node: &Node, problems: Vec<Reason>, failure: Option<String>) -> Status {
     let config = node.config();
     Status {
         node_id: config.node_id.clone(),
@@ -85,7 +74,7 @@ pub(super) fn of_unresponsive(
         state_machine: machine(node),
         objects: node.objects().iter().map(unseen_object).collect(),
         keys: 0,
-        uptime_ms: millis(now),
+        uptime_ms: millis(node.now()),
         version: VERSION,
         level: Level::FIRST,
         latest_level: Level::LATEST,
@@ -112,9 +101,7 @@ pub(super) fn readiness_of_unresponsive(node: &Node) -> Readiness {
 fn machine(node: &Node) -> Option<MachineStatus> {
     let running = node.objects().default_object()?;
     let name = running.name().to_owned();
-    let version = running.current().max(1);
-    let latest_version = running.latest;
-    Some(MachineStatus { name, version, latest_version })
+    Some(MachineStatus { name, version: running.current().max(1), latest_version: running.latest })
 }
 
 fn object(

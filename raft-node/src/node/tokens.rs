@@ -41,17 +41,15 @@ impl Node {
             RequiredAccess::Backup => (TokenRole::Backup, true),
             RequiredAccess::Operator => (TokenRole::Admin, true),
         };
+        let is_privileged = is_about_all || role == TokenRole::Admin;
         if self.shared.is_starting.load(Ordering::Acquire) {
-            Box::pin(self.wait_for_stored_tokens(credentials, is_about_all || role == TokenRole::Admin))
-                .await?;
+            Box::pin(self.wait_for_stored_tokens(credentials, is_privileged)).await?;
         }
         let mut authentication = self.authenticator().authenticate(credentials);
         // This node may be behind the others: the token may be new, or revoked. Commands and queries are
         // checked again when this node has caught up.
         let is_owner = matches!(authentication, Authentication::Known(Caller::Owner(_)));
-        if matches!(authentication, Authentication::UnknownToken)
-            || (is_owner && (is_about_all || role == TokenRole::Admin))
-        {
+        if matches!(authentication, Authentication::UnknownToken) || (is_owner && is_privileged) {
             Box::pin(self.catch_up(ReadOptions::default())).await?;
             authentication = self.authenticator().authenticate(credentials);
         }

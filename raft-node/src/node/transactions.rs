@@ -1,6 +1,7 @@
 //! Transactions and leases of the key-value store.
 
 use std::collections::BTreeMap;
+use std::iter::zip;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -41,9 +42,7 @@ impl Node {
         transaction: Transaction,
         options: WriteOptions,
     ) -> Result<(TransactionResult, LogIndex), RequestError> {
-        for value in transaction.operations().filter_map(|operation| operation.effect().given_value()) {
-            check_json(value)?;
-        }
+        check_values(&transaction)?;
         self.transact_parsed(transaction, options).await
     }
 
@@ -106,9 +105,7 @@ impl Node {
         self.caller.check_request(request)?;
         match request {
             Request::Transact(transaction) => {
-                let mut values =
-                    transaction.operations().filter_map(|operation| operation.effect().given_value());
-                values.try_for_each(check_json)?;
+                check_values(transaction)?;
                 self.check_operations(transaction)?;
             }
             Request::Grant { ttl_ms, .. } => check_ttl(Duration::from_millis(*ttl_ms))?,
@@ -177,11 +174,7 @@ impl Node {
             };
             results.into_iter().map(is_renewed).collect::<Result<_, _>>()?
         };
-        Ok(leases
-            .into_iter()
-            .zip(renewed)
-            .filter_map(|(lease, is_renewed)| is_renewed.then_some(lease))
-            .collect())
+        Ok(zip(leases, renewed).filter_map(|(lease, is_renewed)| is_renewed.then_some(lease)).collect())
     }
 
     /// Superseded by [`Store::revoke_lease`](crate::store::Store::revoke_lease).
@@ -200,8 +193,7 @@ impl Node {
         command: Command,
         options: WriteOptions,
     ) -> Result<(Answer, LogIndex), RequestError> {
-        self.caller.check_command(&command)?;
-        let data = self.check_length(command.encode())?;
+        let data = self.check_length(self.encode(&command)?)?;
         let outcome = self.commit_at_level(data, options).await?;
         match answer_of(&outcome)? {
             Answer::Refused(refusal) => Err(RequestError::Refused(refusal)),
@@ -376,6 +368,11 @@ impl Node {
         let mut keys = leases.iter().filter(|found| found.lease == lease).flat_map(|found| &found.keys);
         keys.try_for_each(|key| self.caller.check_keys(|token| token.has_key(key)))
     }
+}
+
+/// Checks the JSON of the values that a transaction writes.
+fn check_values(transaction: &Transaction) -> Result<(), RequestError> {
+    transaction.operations().filter_map(|operation| operation.effect().given_value()).try_for_each(check_json)
 }
 
 fn check_ttl(ttl: Duration) -> Result<(), RequestError> {

@@ -250,10 +250,8 @@ impl Node {
 
     /// Returns the store's revision, after every write that is acknowledged by now.
     async fn revision(&self, timeout: Option<Duration>) -> Result<LogIndex, RequestError> {
-        match self
-            .query_store(&kv::Query::revision(), ReadOptions { timeout, ..ReadOptions::default() })
-            .await?
-        {
+        let options = ReadOptions { timeout, ..ReadOptions::default() };
+        match self.query_store(&kv::Query::revision(), options).await? {
             kv::QueryAnswer::Listed(kv::ListingResult::Page { revision, .. }) => Ok(revision),
             other => Err(unexpected_response(other)),
         }
@@ -308,7 +306,7 @@ impl Watcher {
     async fn request_history(&self) -> Result<(), RequestError> {
         let permit = self.node.shared.inbox.reserve().await.map_err(|_| self.node.gone())?;
         self.subscription.queue().source = ChangeSource::HistoryRequested;
-        permit.send(Input::ReadHistory { subscription: Arc::clone(&self.subscription) });
+        permit.send(Input::ReadHistory(Arc::clone(&self.subscription)));
         Ok(())
     }
 

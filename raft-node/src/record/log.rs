@@ -61,10 +61,7 @@ pub(super) fn stored(path: &Path) -> Result<Option<Box<Recovered>>, ReplayError>
     let read = || recover(&ReadOnlyDir::new(path), &identity.node_id, LogOptions::default());
     let mut found = read();
     for _ in 1..MAX_READ_ATTEMPTS {
-        if found.is_ok() {
-            break;
-        }
-        found = read();
+        found = found.or_else(|_| read());
     }
     match found {
         Ok(Recovery::Found(found)) => Ok(Some(found)),

@@ -10,10 +10,10 @@ mod save;
 use std::path::PathBuf;
 
 use crate::api::error::RequestError;
+use crate::disk::file_names::{FAILURE_RECORDING, REQUESTED_RECORDING};
 use crate::disk::recorder::MAX_READERS;
 pub use crate::disk::recorder::{RecordingSelector, read_pieces};
 use crate::node::Node;
-use crate::settings::config::Storage;
 use crate::settings::features;
 pub use export::Recording;
 pub use log::{StoredLog, read_log};
@@ -24,8 +24,6 @@ pub use replay::{ReplayError, ReplayStep, Summary, replay};
 // Former names, kept for compatibility.
 #[doc(hidden)]
 pub use self::{RecordingSelector as Which, ReplayStep as Told};
-
-use save::SaveReason;
 
 /// Why there is no recording. Each message is one line and says what to do.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -83,7 +81,7 @@ impl Node {
     /// # Errors
     /// See [`RecordingError`].
     pub async fn save_recording(&self) -> Result<PathBuf, RecordingError> {
-        save(self, SaveReason::Request).await
+        save(self, REQUESTED_RECORDING).await
     }
 }
 
@@ -96,18 +94,16 @@ fn check_records(node: &Node) -> Result<(), RecordingError> {
     }
 }
 
-async fn save(node: &Node, cause: SaveReason) -> Result<PathBuf, RecordingError> {
+async fn save(node: &Node, prefix: &str) -> Result<PathBuf, RecordingError> {
     check_records(node)?;
-    let Storage::Directory(directory) = node.config().storage.clone() else {
-        return Err(RecordingError::NoDirectory);
-    };
-    save::save(node.recording().await?, directory, cause).await
+    let directory = node.config().storage.directory().ok_or(RecordingError::NoDirectory)?;
+    save::save(node.recording().await?, directory, prefix).await
 }
 
 /// Waits until the node fails, then saves its recording.
 pub(crate) async fn save_failure(node: Node) {
     if node.stopped_or_failed().await.is_some() && node.archive().is_some() {
-        match save(&node, SaveReason::Failure).await {
+        match save(&node, FAILURE_RECORDING).await {
             Ok(file) => tracing::error!(
                 file = %file.display(),
                 "saved the recording of what led to the failure: raft-server replay shows it"

@@ -1,7 +1,7 @@
 //! Saves a recording in a file in the data directory.
 
 use std::fs::{self, OpenOptions};
-use std::io::{ErrorKind, Write as _};
+use std::io::{self, ErrorKind, Write as _};
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -10,53 +10,34 @@ use raft_platform::fs::{remove_file, sync_all};
 use raft_platform::permissions::create_with;
 
 use super::{Recording, RecordingError};
-use crate::disk::file_names::{FAILURE_RECORDING, REQUESTED_RECORDING, SAVED_RECORDING};
+use crate::disk::file_names::SAVED_RECORDING;
 use crate::system::threads::unblocked;
 
 /// How many recordings are kept for each occasion. Otherwise a node that fails after every restart, or gets a
 /// signal every night, would fill its disk.
 const MAX_SAVED_RECORDINGS: usize = 3;
 
-/// Why a recording is saved.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum SaveReason {
-    Request,
-    Failure,
-}
-
-/// Writes the whole recording to a new file and syncs it.
+/// Writes the whole recording to a new file whose name has this prefix, and syncs it.
 pub(super) async fn save(
     mut recording: Recording,
-    directory: PathBuf,
-    cause: SaveReason,
+    directory: &Path,
+    prefix: &str,
 ) -> Result<PathBuf, RecordingError> {
-    let (mut file, path) = create(&directory, cause)?;
-    let unwritable = |error: std::io::Error, path: &Path| RecordingError::Unwritable {
-        path: path.to_owned(),
-        reason: error.to_string(),
-    };
-    loop {
-        let next = recording.next().await;
-        let Some(bytes) = next.inspect_err(|_| drop(remove_file(&path)))? else { break };
-        file = match unblocked(move || file.write_all(&bytes).map(|()| file)).await {
-            Ok(file) => file,
-            Err(error) => {
-                // Remove the file, because a replay would accept it as a recording with an incomplete end.
-                let _ = remove_file(&path);
-                return Err(unwritable(error, &path));
-            }
-        };
+    let (mut file, path) = create(directory, prefix)?;
+    let unwritable =
+        |error: io::Error| RecordingError::Unwritable { path: path.clone(), reason: error.to_string() };
+    // Remove the file after an error, because a replay would accept it as a recording with an incomplete end.
+    let discard = |_: &RecordingError| drop(remove_file(&path));
+    while let Some(bytes) = recording.next().await.inspect_err(discard)? {
+        let written = unblocked(move || file.write_all(&bytes).map(|()| file)).await;
+        file = written.map_err(unwritable).inspect_err(discard)?;
     }
-    unblocked(move || sync_all(&file)).await.map_err(|error| unwritable(error, &path))?;
+    unblocked(move || sync_all(&file)).await.map_err(unwritable)?;
     Ok(path)
 }
 
 /// Creates the file, and removes the oldest ones to free space for it.
-fn create(directory: &Path, cause: SaveReason) -> Result<(File, PathBuf), RecordingError> {
-    let prefix = match cause {
-        SaveReason::Request => REQUESTED_RECORDING,
-        SaveReason::Failure => FAILURE_RECORDING,
-    };
+fn create(directory: &Path, prefix: &str) -> Result<(File, PathBuf), RecordingError> {
     let saved = saved(directory, prefix);
     for (_, path) in saved.iter().rev().skip(MAX_SAVED_RECORDINGS - 1) {
         if remove_file(path).is_ok() {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use raft_core::consensus::{InvalidTiming, Timing};
@@ -34,6 +34,16 @@ pub enum Storage {
     /// In memory only. When the node stops it loses its data, and its peers treat it like a member whose disk
     /// was lost.
     Ephemeral,
+}
+
+impl Storage {
+    /// Returns the data directory, if there is one.
+    pub(crate) fn directory(&self) -> Option<&Path> {
+        match self {
+            Storage::Directory(path) => Some(path),
+            Storage::Ephemeral => None,
+        }
+    }
 }
 
 /// The configuration of a node.

@@ -19,8 +19,8 @@ mod tests;
 pub(crate) use envelope::Envelope;
 pub use error::OfflineError;
 pub(crate) use first_start::check_first_start;
+pub(crate) use recovery_plan::verify_snapshot;
 pub use recovery_plan::{RecoveredCluster, RecoveryPlan, SurvivingMember};
-pub(crate) use recovery_plan::{unix_micros, verify_snapshot};
 pub use restore::{Restored, restore, restored_objects, verify_backup};
 pub use snapshot_copy::CopyError;
 

@@ -25,6 +25,7 @@ use crate::disk::atomic_replace::{
     FileSystem, clear_staging_dir, commit, complete, is_committed, staged_identity,
 };
 use crate::disk::file_names::is_log_file;
+use crate::system::unix_micros;
 
 /// A member whose data directory still exists.
 #[derive(Clone, Debug)]
@@ -115,10 +116,7 @@ impl RecoveryPlan {
     /// # Errors
     /// When a directory is not a member's, is in use or is corrupt, or if they belong to different clusters.
     pub fn of(paths: &[PathBuf], complete: bool) -> Result<RecoveryPlan, OfflineError> {
-        let mut opened = Vec::with_capacity(paths.len());
-        for path in paths {
-            opened.push(open(path)?);
-        }
+        let mut opened = paths.iter().map(|path| open(path)).collect::<Result<Vec<_>, _>>()?;
         let completed = if complete { complete_interrupted(&opened)? } else { Vec::new() };
         if !completed.is_empty() {
             opened = opened.into_iter().map(|one| read(one.dir)).collect::<Result<_, _>>()?;
@@ -277,8 +275,7 @@ fn open(path: &Path) -> Result<LockedDataDir, OfflineError> {
         _ if is_committed(path) => {}
         _ => return Err(OfflineError::NoDataDirectory { path: path.to_owned() }),
     }
-    let dir = DataDir::open(path)?;
-    read(dir)
+    read(DataDir::open(path)?)
 }
 
 fn read(dir: DataDir) -> Result<LockedDataDir, OfflineError> {
@@ -431,23 +428,11 @@ pub(super) fn system(
     move |source| OfflineError::System { what, path, source, then }
 }
 
-/// The wall-clock time in microseconds since 1970; zero if the clock is unset.
-pub(crate) fn unix_micros() -> u64 {
-    u64::try_from(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_micros()).unwrap_or_default()
-}
-
 pub(super) fn random_cluster_id() -> Result<ClusterId, OfflineError> {
     Ok(ClusterId(u128::from(random()?) << 64 | u128::from(random()?)))
 }
 
 pub(super) fn random() -> Result<u64, OfflineError> {
-    getrandom::u64().map_err(|error| {
-        let source = std::io::Error::other(error.to_string());
-        OfflineError::System {
-            what: "read a random number from",
-            path: "/dev/random".into(),
-            source,
-            then: NOTHING_CHANGED,
-        }
-    })
+    let unreadable = system("read a random number from", Path::new("/dev/random"), NOTHING_CHANGED);
+    getrandom::u64().map_err(|error| unreadable(std::io::Error::other(error.to_string())))
 }

@@ -15,13 +15,12 @@ use raft_platform::permissions::chown_like;
 
 use super::envelope::Unwrapped;
 use super::error::OfflineError;
-use super::recovery_plan::{
-    NOTHING_CHANGED, random, random_cluster_id, replace_contents, system, unix_micros,
-};
+use super::recovery_plan::{NOTHING_CHANGED, random, random_cluster_id, replace_contents, system};
 use super::snapshot_copy::{CopyError, SnapshotReader};
 use crate::disk::DataDir;
 use crate::disk::atomic_replace::clear_staging_dir;
 use crate::disk::file_names::is_log_file;
+use crate::system::unix_micros;
 
 /// The result of restoring a backup.
 #[derive(Clone, Debug)]
@@ -64,11 +63,8 @@ pub fn restore(
     }
     if let Some(created) = missing.last() {
         let parent = created.parent().filter(|parent| !parent.as_os_str().is_empty());
-        chown_like(created, parent.unwrap_or(Path::new("."))).map_err(system(
-            "change the owner of",
-            path,
-            CHOWN_ADVICE,
-        ))?;
+        let chowned = chown_like(created, parent.unwrap_or(Path::new(".")));
+        chowned.map_err(system("change the owner of", path, CHOWN_ADVICE))?;
     }
     restored
 }
@@ -83,17 +79,14 @@ pub fn verify_backup(backup: &Path) -> Result<Header, OfflineError> {
 }
 
 fn open_backup(backup: &Path) -> Result<SnapshotReader<impl Read>, OfflineError> {
+    let unreadable = || system("read", backup, NOTHING_CHANGED);
     let mut file: Box<dyn Read> = match backup == Path::new("-") {
         true => Box::new(std::io::stdin()),
-        false => Box::new(File::open(backup).map_err(system("read", backup, NOTHING_CHANGED))?),
+        false => Box::new(File::open(backup).map_err(unreadable())?),
     };
     // Read the file only once, because it may be a pipe.
     let mut head = Vec::new();
-    file.by_ref().take(MAGIC_BYTES).read_to_end(&mut head).map_err(system(
-        "read",
-        backup,
-        NOTHING_CHANGED,
-    ))?;
+    file.by_ref().take(MAGIC_BYTES).read_to_end(&mut head).map_err(unreadable())?;
     refuse_other_formats(backup, &head)?;
     let content = Unwrapped::new(Cursor::new(head).chain(file));
     Ok(SnapshotReader::new(&backup.display().to_string(), content))

@@ -19,7 +19,6 @@ mod store;
 mod tests;
 
 use std::sync::Arc;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use raft_core::consensus::Observation;
 use raft_core::message::{DurableMessage, Message};
@@ -29,6 +28,7 @@ use raft_core::types::{LogIndex, NodeId, Term, Time};
 
 use crate::settings::config::{Config, Storage};
 use crate::settings::features;
+use crate::system::unix_micros;
 use buffer::PieceStart;
 pub(crate) use ring::Piece;
 use ring::{MAX_PIECES, PieceRing};
@@ -98,22 +98,16 @@ impl Recorder {
         archive: Arc<RecordingStore>,
         writer: WriterThread,
     ) -> Recorder {
-        let began = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        let header = Header {
-            program: env!("CARGO_PKG_VERSION").to_owned(),
-            node_id,
-            began_unix_ms: u64::try_from(began.as_millis()).unwrap_or(u64::MAX),
-        };
-        let encoder = recording::Recorder::new();
-        let stage = RecorderState::Piece { after_gap: false };
+        let program = env!("CARGO_PKG_VERSION").to_owned();
+        let header = Header { program, node_id, began_unix_ms: unix_micros() / 1000 };
         Recorder(Some(ActiveRecorder {
-            encoder,
+            encoder: recording::Recorder::new(),
             header,
             archive,
             _writer: writer,
             piece_bytes,
             left: 0,
-            stage,
+            stage: RecorderState::Piece { after_gap: false },
             is_idle: true,
             position: None,
         }))

@@ -13,6 +13,7 @@ use raft_platform::permissions::{create_dir, create_with};
 
 use super::buffer::{PieceBytes, PieceStart};
 use crate::disk::file_names::RECORDING;
+use crate::disk::ignore_not_found;
 
 /// How many pieces are kept, including the current one.
 pub(super) const MAX_PIECES: usize = 4;
@@ -66,10 +67,8 @@ impl PieceRing {
         let current = current(data_dir);
         if current.exists() {
             let previous = previous(data_dir);
-            match remove_dir_all(&previous) {
-                Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
-                _ => rename(&current, &previous)?,
-            }
+            ignore_not_found(remove_dir_all(&previous))?;
+            rename(&current, &previous)?;
         }
         create_dir(&data_dir.join(RECORDING))?;
         create_dir(&current)?;
@@ -148,10 +147,7 @@ impl PieceFiles {
     fn forget(&mut self, max: usize) -> io::Result<()> {
         while self.kept.len() > max {
             if let Some((_, path)) = self.kept.pop_front() {
-                match remove_file(path) {
-                    Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
-                    _ => {}
-                }
+                ignore_not_found(remove_file(path))?;
             }
         }
         Ok(())

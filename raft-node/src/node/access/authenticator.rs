@@ -80,10 +80,7 @@ impl Authenticator {
 
     /// Returns the tokens with which this node uses the others as a client. They require one where it does.
     pub(crate) fn own_tokens(&self) -> Vec<Token> {
-        self.node_tokens
-            .as_ref()
-            .map(|node_tokens| node_tokens.tokens().cloned().collect())
-            .unwrap_or_default()
+        self.node_tokens.iter().flat_map(|node_tokens| node_tokens.tokens()).cloned().collect()
     }
 
     /// Returns the tokens that the node has applied.

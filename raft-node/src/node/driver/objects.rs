@@ -173,7 +173,7 @@ impl Driver {
         if !self.disk.keeps_log() {
             return false;
         }
-        let now = self.now();
+        let now = self.node.now();
         if self.supervision.final_snapshot.is_some() || self.decide_final_snapshot(now) {
             let Some(index) = self.requested_snapshot() else { return false };
             self.supervision.final_snapshot = Some(index);

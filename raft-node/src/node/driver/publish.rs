@@ -31,7 +31,7 @@ impl Driver {
         if has_changed
             && is_leader
             && consensus.readmitted_quorum().is_some_and(|(won, _)| won == term)
-            && let Some(reason) = explain::rollback_recovered(consensus, self.now())
+            && let Some(reason) = explain::rollback_recovered(consensus, self.node.now())
         {
             tracing::error!(code = reason.code, "{}. {}", reason.detail, reason.advice);
         }

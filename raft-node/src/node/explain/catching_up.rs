@@ -60,11 +60,7 @@ pub(super) fn starting(node_id: &NodeId, replica: &Replica) -> Option<Reason> {
         let (applied, committed) = (replica.handed_out(), replica.consensus().commit_index());
         let detail =
             format!("This node is starting: it has applied its log up to index {applied} of {committed}");
-        Reason::about(
-            node_id,
-            "catching_up",
-            detail,
-            "Wait for it, and do not stop another member until then.",
-        )
+        let advice = "Wait for it, and do not stop another member until then.";
+        Reason::about(node_id, "catching_up", detail, advice)
     })
 }

@@ -1,7 +1,6 @@
 //! Explains nodes that are not members, or whose settings name other members than their cluster has.
 
 use raft_core::consensus::{Consensus, MemberRole, Removed};
-use raft_core::replica::Replica;
 use raft_core::types::{LogIndex, NodeId};
 
 use super::{Reason, others};
@@ -56,11 +55,10 @@ pub(super) fn not_replicated(config: &Config, consensus: &Consensus) -> Option<R
 
 /// Explains that this node is not in the newest configuration. If its log has no configuration, it never
 /// was a member.
-pub(super) fn removed(config: &Config, replica: &Replica) -> Option<Reason> {
-    let consensus = replica.consensus();
+pub(super) fn removed(config: &Config, consensus: &Consensus) -> Option<Reason> {
     let detail = match consensus.removed()? {
         Removed::ToldBy(peer, index) if consensus.configuration_index() == LogIndex::ZERO => {
-            return Some(never_added(config, replica, &peer, index));
+            return Some(never_added(config, consensus, &peer, index));
         }
         // A joining node replays configurations from before it was added.
         Removed::ByLog(_) if consensus.leader().is_some() && !consensus.admission().is_admitted() => {
@@ -83,18 +81,13 @@ pub(super) fn removed(config: &Config, replica: &Replica) -> Option<Reason> {
 }
 
 /// Explains a node that was started with `--peers`, although its cluster already existed without it.
-fn never_added(config: &Config, replica: &Replica, peer: &NodeId, index: LogIndex) -> Reason {
+fn never_added(config: &Config, consensus: &Consensus, peer: &NodeId, index: LogIndex) -> Reason {
     let node_id = &config.node_id;
-    let mut address = members::address_of(config, replica.consensus(), peer);
+    let mut address = members::address_of(config, consensus, peer);
     if address.is_empty() {
         // The peer has joined since. This node can ask those that it was started with.
-        address = replica
-            .consensus()
-            .routes()
-            .into_values()
-            .flat_map(|route| route.addresses)
-            .collect::<Vec<_>>()
-            .join(",");
+        let known: Vec<_> = consensus.routes().into_values().flat_map(|route| route.addresses).collect();
+        address = known.join(",");
     }
     let detail = format!(
         "This node is not a member of the cluster: {peer} has a configuration without it, at log index \

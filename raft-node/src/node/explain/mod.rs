@@ -79,7 +79,7 @@ pub(super) fn of(view: NodeView<'_>) -> Explanation {
     reasons.extend(catching_up::starting(&config.node_id, replica));
     reasons.extend(certificates::refused(&config.node_id, acceptor));
     reasons.extend(inbound::unreachable(view));
-    reasons.extend(membership::removed(config, replica).or_else(|| lost_data::standing(config, replica)));
+    reasons.extend(membership::removed(config, consensus).or_else(|| lost_data::standing(config, replica)));
     reasons.extend(quorum_loss::majority(consensus));
     reasons
         .extend(membership::waiting(config, consensus).or_else(|| membership::not_single(config, consensus)));
@@ -97,9 +97,7 @@ pub(super) fn of(view: NodeView<'_>) -> Explanation {
         reasons.extend(catching_up::members(replica, &reasons));
     }
     let health_warnings = view.objects.iter().filter_map(|object| object.health_warning.get());
-    reasons.extend(
-        health_warnings.map(|health_warning| failures::copies_differ(&config.node_id, &health_warning)),
-    );
+    reasons.extend(health_warnings.map(|warning| failures::copies_differ(&config.node_id, &warning)));
     reasons.extend(replica_differences::of(view));
     reasons.extend(rollback_recovered(consensus, now));
     reasons.extend(state_machines::overruled(view));
@@ -143,31 +141,18 @@ pub(super) fn with_setting_names(mut explanation: Explanation) -> Explanation {
 fn of_role(NodeView { replica, states, votes, now, .. }: NodeView<'_>) -> Vec<Reason> {
     let consensus = replica.consensus();
     let mut reasons = Vec::new();
-    match consensus.leadership() {
-        Some(_) => {
-            let differing = replica.differing_peers();
-            reasons.extend(
-                differing
-                    .into_iter()
-                    .map(|(peer, index)| failures::peer_diverged(&peer, index, replica.heals_objects())),
-            );
-            reasons.extend(
-                others(consensus)
-                    .filter_map(|peer| peer_reachability::silent_follower(consensus, peer, states, now)),
-            );
-            reasons.extend(peers::lagging(replica, now));
-        }
-        None if consensus.leader().is_none() => {
-            let late = votes.late(consensus.timing());
-            reasons.extend(vote_latency::explain(&late, consensus.timing()));
-            reasons.extend(
-                consensus.vote_refusals().iter().map(|(peer, refusal)| peers::refused(peer, refusal)),
-            );
-            let others = others(consensus).filter(|peer| !late.contains_key(peer));
-            reasons
-                .extend(others.filter_map(|peer| peer_reachability::silent_voter(consensus, peer, states)));
-        }
-        None => {}
+    if consensus.leadership().is_some() {
+        let diverged = |(peer, index)| failures::peer_diverged(&peer, index, replica.heals_objects());
+        reasons.extend(replica.differing_peers().into_iter().map(diverged));
+        let silent = |peer| peer_reachability::silent_follower(consensus, peer, states, now);
+        reasons.extend(others(consensus).filter_map(silent));
+        reasons.extend(peers::lagging(replica, now));
+    } else if consensus.leader().is_none() {
+        let late = votes.late(consensus.timing());
+        reasons.extend(vote_latency::explain(&late, consensus.timing()));
+        reasons.extend(consensus.vote_refusals().iter().map(|(peer, refusal)| peers::refused(peer, refusal)));
+        let others = others(consensus).filter(|peer| !late.contains_key(peer));
+        reasons.extend(others.filter_map(|peer| peer_reachability::silent_voter(consensus, peer, states)));
     }
     reasons
 }

@@ -43,11 +43,7 @@ struct Peer {
 
 impl Peer {
     fn is_at(&self, route: &PeerRoute) {
-        self.route.send_if_modified(|known| {
-            let has_changed = known != route;
-            known.clone_from(route);
-            has_changed
-        });
+        self.route.send_if_modified(|known| std::mem::replace(known, route.clone()) != *route);
     }
 }
 
@@ -140,14 +136,9 @@ impl PeerConnections {
             return;
         }
         let now = Instant::now();
-        let states = &self.states;
-        let ended = |peer: &Peer| peer.ends.is_some_and(|ends| ends <= now);
-        self.peers.retain(|id, peer| {
-            if ended(peer) {
-                outgoing.remove(id);
-                states.forget(id);
-            }
-            !ended(peer)
-        });
+        for (id, _peer) in self.peers.extract_if(.., |_, peer| peer.ends.is_some_and(|ends| ends <= now)) {
+            outgoing.remove(&id);
+            self.states.forget(&id);
+        }
     }
 }

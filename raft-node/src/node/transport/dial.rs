@@ -164,11 +164,8 @@ impl PeerDialer {
                 Err(error) => {
                     turn += 1;
                     if failed.insert(address.clone()) {
-                        self.report(Observation::DialFailed {
-                            peer: self.peer.clone(),
-                            address: address.clone(),
-                        })
-                        .await;
+                        let peer = self.peer.clone();
+                        self.report(Observation::DialFailed { peer, address: address.clone() }).await;
                     }
                     error
                 }
@@ -312,11 +309,10 @@ pub(crate) fn request(
     to: &NodeId,
     node_tokens: Option<(&NodeTokens, usize)>,
 ) -> hyper::http::request::Builder {
-    let request = Request::get(PATH);
-    let request = match node_tokens {
-        Some((node_tokens, token)) => request.header(AUTHORIZATION, node_tokens.prove(token, from, to)),
-        None => request,
-    };
+    let mut request = Request::get(PATH);
+    if let Some((node_tokens, token)) = node_tokens {
+        request = request.header(AUTHORIZATION, node_tokens.prove(token, from, to));
+    }
     request
         .header(HOST, address)
         .header(CONNECTION, "Upgrade")
@@ -357,11 +353,8 @@ pub(crate) async fn dial(
     let objects = header::objects(headers);
     let upgraded = hyper::upgrade::on(response).await?;
     let parts = upgraded.downcast::<TokioIo<Stream>>().map_err(|_| "not a socket".to_owned())?;
-    Ok(Connection {
-        stream: parts.io.into_inner(),
-        end: RemotePeer { process, token: 0, level, objects },
-        report,
-    })
+    let end = RemotePeer { process, token: 0, level, objects };
+    Ok(Connection { stream: parts.io.into_inner(), end, report })
 }
 
 fn configure(stream: &Stream) {

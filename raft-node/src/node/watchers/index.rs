@@ -17,9 +17,8 @@ pub(super) struct WatcherIndex<T> {
 
 enum KeySelector {
     Key(Bytes),
-    Prefix(Bytes),
-    /// Some of the keys with this prefix.
-    Within(Bytes),
+    /// The keys with this prefix, or only those of them that are in the range.
+    Prefix(Bytes, Option<Keys>),
 }
 
 impl KeySelector {
@@ -27,13 +26,14 @@ impl KeySelector {
         match keys {
             Keys::One(key) => KeySelector::Key(key.clone()),
             Keys::Range { from, .. } if *keys == Keys::starting_with(from) => {
-                KeySelector::Prefix(from.clone())
+                KeySelector::Prefix(from.clone(), None)
             }
             Keys::Range { from, to: Some(to) } if to.strip_suffix(&[0]) == Some(from) => {
                 KeySelector::Key(from.clone())
             }
             Keys::Range { from, to } => {
-                KeySelector::Within(from.slice(..to.as_ref().map_or(0, |to| common_length(from, to))))
+                let prefix = from.slice(..to.as_ref().map_or(0, |to| common_length(from, to)));
+                KeySelector::Prefix(prefix, Some(keys.clone()))
             }
         }
     }
@@ -49,9 +49,8 @@ impl<T> WatcherIndex<T> {
     pub(super) fn add(&mut self, keys: &Keys, watcher: T) {
         match KeySelector::of(keys) {
             KeySelector::Key(key) => self.keys.entry(key).or_default().push(watcher),
-            KeySelector::Prefix(prefix) => self.prefixes.entry(prefix).or_default().push((None, watcher)),
-            KeySelector::Within(prefix) => {
-                self.prefixes.entry(prefix).or_default().push((Some(keys.clone()), watcher))
+            KeySelector::Prefix(prefix, range) => {
+                self.prefixes.entry(prefix).or_default().push((range, watcher))
             }
         }
     }
@@ -60,12 +59,10 @@ impl<T> WatcherIndex<T> {
     pub(super) fn find(&mut self, keys: &Keys, is_it: impl Fn(&T) -> bool) -> Option<&mut T> {
         match KeySelector::of(keys) {
             KeySelector::Key(key) => self.keys.get_mut(&key)?.iter_mut().find(|watcher| is_it(watcher)),
-            KeySelector::Prefix(prefix) | KeySelector::Within(prefix) => self
-                .prefixes
-                .get_mut(&prefix)?
-                .iter_mut()
-                .map(|(_, watcher)| watcher)
-                .find(|watcher| is_it(watcher)),
+            KeySelector::Prefix(prefix, _) => {
+                let mut watchers = self.prefixes.get_mut(&prefix)?.iter_mut().map(|(_, watcher)| watcher);
+                watchers.find(|watcher| is_it(watcher))
+            }
         }
     }
 
@@ -77,7 +74,7 @@ impl<T> WatcherIndex<T> {
                     self.keys.remove(&key);
                 }
             }
-            KeySelector::Prefix(prefix) | KeySelector::Within(prefix) => {
+            KeySelector::Prefix(prefix, _) => {
                 let is_it = |(_, watcher): &(Option<Keys>, T)| is_it(watcher);
                 if self.prefixes.get_mut(&prefix).is_some_and(|watchers| is_empty_without(watchers, is_it)) {
                     self.prefixes.remove(&prefix);

@@ -7,11 +7,11 @@ use utoipa::ToSchema;
 
 use super::json_request::{JsonRequest, JsonResult, document, in_path, in_path_or_query};
 use crate::api::error::RequestError;
-use crate::disk::offline::unix_micros;
 use crate::node::{Change, ReadOptions, WriteOptions};
 use crate::server::http::json::maybe_whole;
 use crate::server::http::query::Param;
 use crate::settings::config::split_address;
+use crate::system::unix_micros;
 
 /// Transfers leadership.
 #[derive(Deserialize, ToSchema)]
