@@ -6,10 +6,8 @@ use raft_etcd::messages::{AuthStatusResponse, AuthenticateRequest, AuthenticateR
 use raft_etcd::{Backend as _, Error};
 
 use super::call::{Call, bearer};
-use super::errors::to_etcd_error;
 use crate::api::error::RequestError;
-use crate::node::access::Credentials;
-use crate::node::access::RequiredAccess;
+use crate::node::access::{Credentials, RequiredAccess};
 
 /// Checks the token, and returns it for the client's further calls.
 pub(super) async fn authenticate(
@@ -26,7 +24,7 @@ pub(super) async fn authenticate(
             Ok(AuthenticateResponse { header: call.origin().header(LogIndex::ZERO), token: request.password })
         }
         Err(RequestError::Unauthorized { .. }) => Err(Error::AUTH_FAILED),
-        Err(error) => Err(to_etcd_error(error)),
+        Err(error) => Err(error.into()),
     }
 }
 

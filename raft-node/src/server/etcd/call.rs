@@ -15,14 +15,13 @@ use tokio::task::yield_now;
 use tokio::time::timeout;
 
 use super::codec::Format;
-use super::errors::to_etcd_error;
 use super::service::Service;
 use crate::api::error::RequestError;
 use crate::client::session::NoRandomNumbers;
 use crate::network::tls;
 use crate::node::access::{Credentials, RequiredAccess};
 use crate::node::numbered_writes::{NumberedWrite, NumberedWriteError};
-use crate::node::{Consistency, Node, ReadOptions, WriteOptions};
+use crate::node::{Consistency, Leadership, Node, ReadOptions, WriteOptions};
 use crate::server::memory_budget::{LISTING_BYTES, Reservation, SMALL_BODY_BYTES};
 use crate::system::threads::unblocked;
 
@@ -133,7 +132,7 @@ impl Call {
         if metadata.needs_leader && service.node.leader().leader_id.is_none() {
             Box::pin(wait_for_leader(&service.node, ELECTION_WAIT)).await?;
         }
-        let node = service.node.admit(metadata.credentials(), need).await.map_err(to_etcd_error)?;
+        let node = service.node.admit(metadata.credentials(), need).await?;
         service.learn_cluster().await;
         let (has_written, listed) = (AtomicBool::new(false), Some(Mutex::default()));
         Ok(Call { service, node, format, metadata, caller: None, has_written, listed })
@@ -198,7 +197,7 @@ impl Call {
             NoLeader { .. } | ShuttingDown | Overloaded | Failed { .. } if self.has_written() => {
                 Error::TIMEOUT
             }
-            error => to_etcd_error(error),
+            error => error.into(),
         }
     }
 
@@ -211,10 +210,7 @@ impl Call {
     where
         F: Future<Output = Result<T, RequestError>>,
     {
-        let (is_leader, term) = {
-            let leadership = self.node.leader();
-            (leadership.is_leader, leadership.term)
-        };
+        let Leadership { is_leader, term, .. } = self.node.leader();
         let done = match is_leader {
             true => attempt(WriteOptions { session: None, timeout: self.timeout() }).await,
             false => Box::pin(self.write_numbered(attempt)).await,
@@ -358,9 +354,7 @@ impl Backend for Call {
         let response = match &request {
             _ if request.is_read() => self.read(&request, consistency).await?,
             // To keep a lease twice does no harm.
-            kv::Request::KeepAll { .. } => {
-                Box::pin(attempt(WriteOptions::default())).await.map_err(to_etcd_error)?
-            }
+            kv::Request::KeepAll { .. } => Box::pin(attempt(WriteOptions::default())).await?,
             _ => {
                 let response = Box::pin(self.write(attempt)).await?;
                 self.reserve_result(&response)?;
@@ -393,11 +387,11 @@ impl Backend for Call {
                 }
             }
         };
-        let Some(mut caller) = self.caller.clone() else { return changed.await.map_err(to_etcd_error) };
+        let Some(mut caller) = self.caller.clone() else { return changed.await.map_err(Error::from) };
         tokio::select! {
             biased;
             _ = caller.changed() => Err(Error::CANCELED),
-            next = changed => next.map_err(to_etcd_error),
+            next = changed => next.map_err(Error::from),
         }
     }
 }

@@ -11,7 +11,6 @@ use raft_etcd::{Backend as _, Code, Error, VERSION, calls, member_id};
 
 use super::call::Call;
 use super::codec::BidiStream;
-use super::errors::to_etcd_error;
 use crate::client;
 use crate::node::access::RequiredAccess;
 use crate::node::{Change, Consistency, MemberStatus, Node, ReadOptions};
@@ -50,20 +49,14 @@ fn find(call: &Call, id: u64) -> Option<MemberStatus> {
 
 /// Waits until this node knows the members of the moment of the call.
 async fn catch_up(call: &Call) -> Result<(), Error> {
-    call.node
-        .catch_up(ReadOptions { timeout: call.timeout(), ..ReadOptions::default() })
-        .await
-        .map_err(to_etcd_error)
+    Ok(call.node.catch_up(ReadOptions { timeout: call.timeout(), ..ReadOptions::default() }).await?)
 }
 
 /// Lists the members. As in etcd, that needs no token: some clients ask before they log in, and
 /// `etcdctl endpoint health --cluster` checks only the members that it gets without one.
 pub(super) async fn member_list(call: &Call, request: MemberListRequest) -> Result<MembersResponse, Error> {
     if call.metadata.authorization.is_some() {
-        call.node
-            .admit(call.metadata.credentials(), RequiredAccess::Token(TokenRole::Read))
-            .await
-            .map_err(to_etcd_error)?;
+        call.node.admit(call.metadata.credentials(), RequiredAccess::Token(TokenRole::Read)).await?;
     }
     if request.linearizable {
         catch_up(call).await?;
@@ -77,10 +70,7 @@ pub(super) async fn member_remove(
 ) -> Result<MembersResponse, Error> {
     catch_up(call).await?;
     let id = find(call, request.id).ok_or(Error::MEMBER_NOT_FOUND)?.node_id;
-    call.node
-        .change_members(Change::Remove { id, force: false }, call.timeout())
-        .await
-        .map_err(to_etcd_error)?;
+    call.node.change_members(Change::Remove { id, force: false }, call.timeout()).await?;
     // This node may not have heard of the change yet, and never will if it was removed.
     let mut left = members(call);
     left.members.retain(|member| member.id != request.id);
@@ -100,10 +90,7 @@ pub(super) async fn member_promote(
     if !has_caught_up(&call.node, &member.node_id).await.ok_or(Error::NO_LEADER)? {
         return Err(Error::LEARNER_NOT_READY);
     }
-    call.node
-        .change_members(Change::Promote { id: member.node_id }, call.timeout())
-        .await
-        .map_err(to_etcd_error)?;
+    call.node.change_members(Change::Promote { id: member.node_id }, call.timeout()).await?;
     let mut all = members(call);
     all.members.iter_mut().for_each(|member| member.is_learner &= member.id != request.id);
     Ok(all)
@@ -113,16 +100,12 @@ pub(super) async fn member_promote(
 async fn has_caught_up(node: &Node, id: &NodeId) -> Option<bool> {
     let (committed, matched) = if node.leader().is_leader {
         let status = node.status().await;
-        (
-            status.commit_index.0,
-            status.peers.get(id).filter(|peer| peer.reachable).map(|peer| peer.match_index.0),
-        )
+        let peer = status.peers.get(id).filter(|peer| peer.reachable);
+        (status.commit_index.0, peer.map(|peer| peer.match_index.0))
     } else {
         let status: client::Status = node.ask_leader("/api/status".to_owned()).await?;
-        (
-            status.commit_index,
-            status.peers.get(id.as_str()).filter(|peer| peer.reachable).map(|peer| peer.match_index),
-        )
+        let peer = status.peers.get(id.as_str()).filter(|peer| peer.reachable);
+        (status.commit_index, peer.map(|peer| peer.match_index))
     };
     Some(matched.is_some_and(|matched| matched >= committed - committed / 10))
 }
@@ -130,7 +113,7 @@ async fn has_caught_up(node: &Node, id: &NodeId) -> Option<bool> {
 /// Transfers leadership. Unlike etcd, any node accepts this.
 pub(super) async fn move_leader(call: &Call, request: MoveLeaderRequest) -> Result<HeaderResponse, Error> {
     let to: NodeId = find(call, request.target_id).ok_or(Error::BAD_TRANSFEREE)?.node_id;
-    call.node.transfer(Some(to), call.timeout()).await.map_err(to_etcd_error)?;
+    call.node.transfer(Some(to), call.timeout()).await?;
     Ok(HeaderResponse { header: header(call) })
 }
 
@@ -143,6 +126,7 @@ pub(super) async fn status(call: &Call, _: Empty) -> Result<StatusResponse, Erro
     // Tools divide by the size.
     let db_size = call.node.node_metrics().store_bytes.get().max(1).cast_signed();
     let origin = call.origin();
+    let own = status.members.iter().find(|member| member.node_id == status.node_id);
     Ok(StatusResponse {
         header: origin.header(revision),
         version: VERSION.to_owned(),
@@ -153,10 +137,7 @@ pub(super) async fn status(call: &Call, _: Empty) -> Result<StatusResponse, Erro
         raft_applied_index: status.last_applied.0,
         errors,
         db_size_in_use: db_size,
-        is_learner: status
-            .members
-            .iter()
-            .any(|member| member.node_id == status.node_id && is_learner(member)),
+        is_learner: own.is_some_and(is_learner),
     })
 }
 

@@ -13,37 +13,40 @@ use crate::api::protocol::ErrorCause;
 use crate::server::http::problem::{self, Problem};
 use crate::server::memory_budget::MemoryError;
 
-/// Returns etcd's error for one of the node's.
-pub(super) fn to_etcd_error(error: RequestError) -> Error {
-    match error {
-        // etcd distinguishes these from other errors of their class.
-        RequestError::Refused(refusal) => refusal.into(),
-        RequestError::Declined(why) => declined(why),
-        RequestError::TaskUnknown | RequestError::SessionExpired | RequestError::SequenceReused => {
-            Error::TIMEOUT
+#[doc(hidden)]
+impl From<RequestError> for Error {
+    /// Returns etcd's error for one of the node's.
+    fn from(error: RequestError) -> Error {
+        match error {
+            // etcd distinguishes these from other errors of their class.
+            RequestError::Refused(refusal) => refusal.into(),
+            RequestError::Declined(why) => declined(why),
+            RequestError::TaskUnknown | RequestError::SessionExpired | RequestError::SequenceReused => {
+                Error::TIMEOUT
+            }
+            RequestError::StoreFull { .. } => Error::NO_SPACE,
+            RequestError::LevelTooLow(_) => Error::NOT_CAPABLE,
+            RequestError::TooManyWatchers { .. } => Error::new(Code::ResourceExhausted, error.to_string()),
+            RequestError::Unauthorized { reason } if ErrorCause::of(&reason) == Some(ErrorCause::NoToken) => {
+                Error::USER_EMPTY
+            }
+            error => match error.classify().code {
+                FailureCode::NoLeader => Error::NO_LEADER,
+                FailureCode::OutcomeUnknown => Error::TIMEOUT_LEADER_FAILED,
+                FailureCode::Timeout => Error::TIMEOUT,
+                FailureCode::Overloaded => Error::TOO_MANY_REQUESTS,
+                FailureCode::DiskFull => Error::NO_SPACE,
+                FailureCode::ShuttingDown => Error::STOPPED,
+                FailureCode::Failed => Error::UNHEALTHY,
+                FailureCode::TooLarge => Error::TOO_LARGE,
+                FailureCode::Compacted => Error::COMPACTED,
+                FailureCode::Unauthorized => Error::INVALID_TOKEN,
+                FailureCode::Forbidden => Error::PERMISSION_DENIED,
+                FailureCode::BadRequest => Error::new(Code::InvalidArgument, error.to_string()),
+                FailureCode::OtherStateMachine => Error::new(Code::FailedPrecondition, error.to_string()),
+                _ => Error::new(Code::Internal, error.to_string()),
+            },
         }
-        RequestError::StoreFull { .. } => Error::NO_SPACE,
-        RequestError::LevelTooLow(_) => Error::NOT_CAPABLE,
-        RequestError::TooManyWatchers { .. } => Error::new(Code::ResourceExhausted, error.to_string()),
-        RequestError::Unauthorized { reason } if ErrorCause::of(&reason) == Some(ErrorCause::NoToken) => {
-            Error::USER_EMPTY
-        }
-        error => match error.classify().code {
-            FailureCode::NoLeader => Error::NO_LEADER,
-            FailureCode::OutcomeUnknown => Error::TIMEOUT_LEADER_FAILED,
-            FailureCode::Timeout => Error::TIMEOUT,
-            FailureCode::Overloaded => Error::TOO_MANY_REQUESTS,
-            FailureCode::DiskFull => Error::NO_SPACE,
-            FailureCode::ShuttingDown => Error::STOPPED,
-            FailureCode::Failed => Error::UNHEALTHY,
-            FailureCode::TooLarge => Error::TOO_LARGE,
-            FailureCode::Compacted => Error::COMPACTED,
-            FailureCode::Unauthorized => Error::INVALID_TOKEN,
-            FailureCode::Forbidden => Error::PERMISSION_DENIED,
-            FailureCode::BadRequest => Error::new(Code::InvalidArgument, error.to_string()),
-            FailureCode::OtherStateMachine => Error::new(Code::FailedPrecondition, error.to_string()),
-            _ => Error::new(Code::Internal, error.to_string()),
-        },
     }
 }
 
@@ -116,7 +119,7 @@ mod tests {
         ] {
             assert_eq!(Problem::from(error.clone()).status(), status, "{error:?}");
             assert_eq!(Failure::from(error.clone()).code.as_str(), code, "{error:?}");
-            assert_eq!(to_etcd_error(error), etcd);
+            assert_eq!(Error::from(error), etcd);
         }
     }
 }

@@ -57,12 +57,10 @@ impl Etcd {
 
     /// Whether a call to this path is answered with a stream, or after any time.
     pub(crate) fn is_long(path: &str) -> bool {
-        match Etcd::has(path) {
-            true => gateway::find(path).is_long(),
-            false => {
-                !path.starts_with("/api/") && ResolvedMethod::at(path.as_bytes(), Format::Grpc).is_long()
-            }
+        if Etcd::has(path) {
+            return gateway::find(path).is_long();
         }
+        !path.starts_with("/api/") && ResolvedMethod::at(path.as_bytes(), Format::Grpc).is_long()
     }
 
     /// Returns which web pages may use a path of the gateway.

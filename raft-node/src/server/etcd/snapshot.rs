@@ -6,16 +6,15 @@ use raft_etcd::messages::SnapshotResponse;
 
 use super::call::Call;
 use super::codec::BidiStream;
-use super::errors::to_etcd_error;
 use crate::disk::offline::Envelope;
 use crate::node::Consistency;
 
 pub(super) async fn snapshot(call: Call, mut stream: BidiStream) -> Result<(), Error> {
     let timeout = call.node.backup_timeout();
-    let mut backup = call.node.backup(Consistency::Linearizable, timeout).await.map_err(to_etcd_error)?;
+    let mut backup = call.node.backup(Consistency::Linearizable, timeout).await?;
     let mut envelope = Envelope::default();
-    while let Some(chunk) = backup.next().await.map_err(to_etcd_error)? {
-        call.node.check_admitted().map_err(to_etcd_error)?;
+    while let Some(chunk) = backup.next().await? {
+        call.node.check_admitted()?;
         envelope.add(&chunk);
         send(&mut stream, chunk).await;
     }

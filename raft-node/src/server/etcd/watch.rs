@@ -14,7 +14,6 @@ use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep, timeout};
 
 use super::call::{Call, ELECTION_WAIT};
 use super::codec::{BidiStream, Format};
-use super::errors::to_etcd_error;
 use crate::api::error::RequestError;
 use crate::node::watchers::WatchNotifier;
 use crate::node::{Consistency, Watcher};
@@ -139,12 +138,7 @@ impl Watches {
 
     async fn open(&mut self, id: i64, keys: Keys, since: LogIndex, previous: bool) -> Result<(), Error> {
         let notifier = Some(WatchNotifier { sender: self.ready_sender.clone(), id });
-        let watcher = self
-            .call
-            .node
-            .watch_since(keys.clone(), since, previous, notifier)
-            .await
-            .map_err(to_etcd_error)?;
+        let watcher = self.call.node.watch_since(keys.clone(), since, previous, notifier).await?;
         self.sources.insert(id, WatchSource { watcher, keys, previous, has_waited: false });
         Ok(())
     }
@@ -194,7 +188,7 @@ impl Watches {
                 self.open(id, keys, since, previous).await
             }
             // The node has one error for all callers that it does not admit any more.
-            error => Err(to_etcd_error(self.call.node.check_admitted().err().unwrap_or(error))),
+            error => Err(self.call.node.check_admitted().err().unwrap_or(error).into()),
         }
     }
 }

@@ -17,6 +17,8 @@ use crate::server::memory_budget::{MemoryBudget, Reservation};
 pub(crate) struct MessageReader {
     max_bytes: usize,
     budget: MemoryBudget,
+    /// Whether the call takes exactly one request. A stream may be idle between its messages.
+    is_unary: bool,
     /// What has arrived and is not parsed yet.
     unparsed: Bytes,
     parser: Parser,
@@ -24,37 +26,25 @@ pub(crate) struct MessageReader {
 
 impl MessageReader {
     pub(super) fn new(max_bytes: usize, budget: MemoryBudget, is_gzip: bool) -> MessageReader {
-        MessageReader {
-            max_bytes,
-            budget,
-            unparsed: Bytes::new(),
-            parser: Parser { is_gzip, ..Parser::default() },
-        }
+        let parser = Parser { is_gzip, ..Parser::default() };
+        MessageReader { max_bytes, budget, is_unary: false, unparsed: Bytes::new(), parser }
     }
 
     /// Reads the request of a call that takes exactly one.
     pub(super) async fn only_message(mut self, body: &mut Http2Body) -> Result<RequestMessage, Error> {
-        let message = poll_fn(|cx| self.poll(cx, body, true)).await?.ok_or_else(incomplete)?;
-        match poll_fn(|cx| self.poll(cx, body, true)).await? {
+        self.is_unary = true;
+        let message = poll_fn(|cx| self.poll_message(cx, body)).await?.ok_or_else(incomplete)?;
+        match poll_fn(|cx| self.poll_message(cx, body)).await? {
             Some(_) => Err(Error::new(Code::Internal, "this call takes only one request")),
             None => Ok(message),
         }
     }
 
-    /// Returns the next request of a stream, or `None` after the last one.
+    /// Returns the next request, or `None` after the last one.
     pub(crate) fn poll_message(
         &mut self,
         cx: &mut Context<'_>,
         body: &mut Http2Body,
-    ) -> Poll<Result<Option<RequestMessage>, Error>> {
-        self.poll(cx, body, false)
-    }
-
-    fn poll(
-        &mut self,
-        cx: &mut Context<'_>,
-        body: &mut Http2Body,
-        is_unary: bool,
     ) -> Poll<Result<Option<RequestMessage>, Error>> {
         loop {
             let reserve = |length| {
@@ -72,7 +62,7 @@ impl MessageReader {
             // An empty slice would keep h2's read buffer allocated.
             self.unparsed = Bytes::new();
             let is_within_message = self.parser.prefix_length > 0;
-            match ready!(body.poll_chunk(cx, is_unary || is_within_message)).map_err(from_problem)? {
+            match ready!(body.poll_chunk(cx, self.is_unary || is_within_message)).map_err(from_problem)? {
                 Some(data) => self.unparsed = data,
                 None if is_within_message => return Poll::Ready(Err(incomplete())),
                 None => return Poll::Ready(Ok(None)),

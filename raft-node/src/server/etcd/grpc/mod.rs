@@ -118,8 +118,7 @@ async fn unary(
 ) -> Result<Body, Error> {
     let call = method.admit(Arc::clone(service), metadata(service, parts)?).await?;
     let RequestBody::Incoming(IncomingBody::Http2(body)) = body else { return Err(without_body()) };
-    let reader = reader(service, method, parts);
-    let request = reader.only_message(body).await?;
+    let request = reader(service, method, parts).only_message(body).await?;
     body.wait_for_permit().await;
     method.answer(&call, request).await
 }
@@ -134,8 +133,7 @@ async fn begin_stream(
     let RequestBody::Incoming(IncomingBody::Http2(body)) = std::mem::take(body) else {
         return Err(without_body());
     };
-    let reader = reader(service, method, parts);
-    Ok(method.begin(call, Requests::Grpc(body, reader)))
+    Ok(method.begin(call, Requests::Grpc(body, reader(service, method, parts))))
 }
 
 fn stream_response(running: RunningStream, record: CallRecord) -> Response {
