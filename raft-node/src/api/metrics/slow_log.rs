@@ -1,7 +1,7 @@
 //! Decides which slow operations are logged. When everything is slow, the log must not make it worse, so it
 //! is limited to one line a second.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 /// The time between two lines.
@@ -43,16 +43,12 @@ impl SlowLog {
 
     fn should_log_at(&self, now: Duration) -> Option<u64> {
         let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
-        let next = self.next.load(Ordering::Relaxed);
-        let is_first = next <= millis(now)
-            && self
-                .next
-                .compare_exchange(next, millis(now + LOG_INTERVAL), Ordering::Relaxed, Ordering::Relaxed)
-                .is_ok();
-        if is_first {
-            return Some(self.unlogged.swap(0, Ordering::Relaxed));
+        let next = self.next.load(Relaxed);
+        let later = millis(now + LOG_INTERVAL);
+        if next <= millis(now) && self.next.compare_exchange(next, later, Relaxed, Relaxed).is_ok() {
+            return Some(self.unlogged.swap(0, Relaxed));
         }
-        self.unlogged.fetch_add(1, Ordering::Relaxed);
+        self.unlogged.fetch_add(1, Relaxed);
         None
     }
 }

@@ -1,7 +1,7 @@
 //! The events of the stream. Each contains the last known state of all members.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use bytes::Bytes;
 use raft_core::types::Level;
@@ -138,10 +138,7 @@ fn holds_version(status: &Status) -> bool {
 impl<'a> Frame<'a> {
     /// `served_by` is `None` for a standalone dashboard.
     pub(crate) fn new(served_by: Option<&'a str>, views: &'a [MemberView], now: Instant) -> Frame<'a> {
-        let age = |heard: Instant| {
-            let age = now.checked_duration_since(heard).unwrap_or(Duration::ZERO);
-            u64::try_from(age.as_millis()).unwrap_or(u64::MAX)
-        };
+        let age = |heard| u64::try_from(now.duration_since(heard).as_millis()).unwrap_or(u64::MAX);
         let members = views.iter().map(|view| Member {
             node_id: view.node_id.as_deref(),
             address: &view.address,
@@ -170,6 +167,8 @@ pub(crate) fn event(name: &str, data: &impl Serialize) -> Bytes {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
 
     #[test]

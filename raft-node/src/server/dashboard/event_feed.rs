@@ -27,7 +27,7 @@ const FIRST_EVENT_TIMEOUT: Duration = Duration::from_millis(300);
 /// The source of the events, and the pages that watch them.
 #[derive(Debug)]
 pub(crate) struct EventFeed {
-    source: MemberSource,
+    pub(super) source: MemberSource,
     frames: watch::Sender<Option<Arc<ClusterSnapshot>>>,
     viewer_slots: Arc<Semaphore>,
     poller: Mutex<Option<JoinHandle<()>>>,

@@ -12,7 +12,7 @@ use raft_core::kv::{Excerpt, KeyValue, Keys, LeaseId, LeaseInfo, Listing, Listin
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use super::search::{counts, search};
+use super::search::{counts, search, utf8_prefix};
 use crate::api::error::RequestError;
 use crate::node::{Consistency, ListRequest, Node, ReadOptions, Value};
 use crate::server::http::problem::Problem;
@@ -178,7 +178,7 @@ impl Item {
 
     fn new(key: &[u8], excerpt: &Excerpt) -> Item {
         let (bytes, start) = match &excerpt.start {
-            Value::Json(text) => (false, whole_characters(text).to_owned()),
+            Value::Json(text) => (false, utf8_prefix(text).to_owned()),
             Value::Bytes(data) => (true, STANDARD.encode(data)),
         };
         Item {
@@ -204,12 +204,6 @@ fn escaped(key: &[u8]) -> String {
         let _ = write!(text, "{}{}", chunk.valid(), chunk.invalid().escape_ascii());
     }
     text
-}
-
-/// Returns the text without an incomplete character at its end.
-fn whole_characters(text: &[u8]) -> &str {
-    let valid = std::str::from_utf8(text).map_or_else(|error| error.valid_up_to(), str::len);
-    std::str::from_utf8(&text[..valid]).unwrap_or_default()
 }
 
 #[cfg(test)]

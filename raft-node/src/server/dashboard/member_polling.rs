@@ -155,11 +155,10 @@ impl PollTarget {
         let status: Status = match self.get("/api/status").await {
             Ok(status) => status,
             Err(ProbeError { timed_out, status, error }) => {
-                let refused = status == Some(401);
-                let reach = match (timed_out, refused) {
-                    (true, _) => Reachability::Silent,
-                    (false, true) => Reachability::Refused,
-                    (false, false) => Reachability::Down,
+                let reach = match status {
+                    _ if timed_out => Reachability::Silent,
+                    Some(401) => Reachability::Refused,
+                    _ => Reachability::Down,
                 };
                 return MemberView { reach, error: Some(error), ..before };
             }
@@ -219,8 +218,7 @@ impl PollTarget {
                         _ => to_client_type(&node.status().await),
                     }
                 };
-                let error = || "timed out".to_owned();
-                let late = |_| ProbeError { timed_out: true, status: None, error: error() };
+                let late = |_| ProbeError { timed_out: true, status: None, error: "timed out".to_owned() };
                 tokio::time::timeout(POLL_TIMEOUT, asked).await.map_err(late)?
             }
         }

@@ -24,6 +24,7 @@ mod state_diff;
 pub(crate) use cluster_state::Frame;
 pub(crate) use key_listing::{KeyListing, contents};
 pub(crate) use lease_listing::{LeaseListing, list_leases};
+pub(crate) use member_polling::MemberSource;
 pub(crate) use object_listing::{ObjectListing, list_objects};
 // For `raft-server playground`. It may change with any release.
 #[doc(hidden)]
@@ -39,10 +40,9 @@ use hyper::Uri;
 use tokio::sync::mpsc;
 use tokio::sync::watch::Receiver;
 
-use crate::client::Client;
 use crate::node::Node;
 use crate::server::http::problem::{Code, Problem};
-use crate::server::http::response::{self, Response};
+use crate::server::http::response::{self, Response, StreamSource};
 use assets::AllowedHosts;
 use event_feed::EventFeed;
 
@@ -68,20 +68,13 @@ pub(crate) fn missing() -> Problem {
 #[derive(Debug)]
 pub(crate) struct Dashboard {
     feed: Arc<EventFeed>,
-    /// `None` for a standalone dashboard.
-    node: Option<Node>,
 }
 
 impl Dashboard {
-    /// Creates the dashboard of a node. Its streams end when `ended` becomes true.
-    pub(crate) fn of_node(node: &Node, ended: Receiver<bool>) -> Dashboard {
-        let feed = EventFeed::new(member_polling::MemberSource::Node(node.clone()), ended);
-        Dashboard { node: Some(node.clone()), feed }
-    }
-
-    /// Creates a standalone dashboard, which shows the client's cluster.
-    pub(crate) fn of_client(client: Client, ended: Receiver<bool>) -> Dashboard {
-        Dashboard { node: None, feed: EventFeed::new(member_polling::MemberSource::Client(client), ended) }
+    /// Creates the dashboard of a node, or a standalone one, which shows a client's cluster. Its streams end
+    /// when `ended` becomes true.
+    pub(crate) fn new(source: MemberSource, ended: Receiver<bool>) -> Dashboard {
+        Dashboard { feed: EventFeed::new(source, ended) }
     }
 
     /// Serves a part of the page. Events end when `caller` loses its rights.
@@ -103,16 +96,18 @@ impl Dashboard {
                 let (to, events) = mpsc::channel(1);
                 // Older releases ignore the query, and send whole frames. The page reads both.
                 tokio::spawn(viewer.send_events(to, uri.query() == Some("changes")));
-                Ok(response::events(events))
+                Ok(response::events(StreamSource::Events(events)))
             }
         }
     }
 
     fn page(&self) -> Response {
-        let members = match &self.node {
-            Some(node) if node.authenticator().needs_token() => return assets::page(AllowedHosts::Unnamed),
-            Some(node) => node.members().members,
-            None => Vec::new(),
+        let members = match &self.feed.source {
+            MemberSource::Node(node) if node.authenticator().needs_token() => {
+                return assets::page(AllowedHosts::Unnamed);
+            }
+            MemberSource::Node(node) => node.members().members,
+            MemberSource::Client(_) => Vec::new(),
         };
         let addresses: Vec<String> = members.into_iter().map(|member| member.address).collect();
         assets::page(AllowedHosts::Named(&addresses))

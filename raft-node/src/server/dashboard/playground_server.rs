@@ -78,10 +78,6 @@ struct PlaygroundHandler {
 }
 
 impl Handler for PlaygroundHandler {
-    fn is_unary(&self, _: &str) -> bool {
-        false
-    }
-
     async fn handle(&self, parts: &Parts, body: &mut RequestBody, connection: &ConnectionState) -> Response {
         let response = match (self.origins.check_request_host(parts), &parts.method, parts.uri.path()) {
             (Err(problem), ..) => Err(problem),

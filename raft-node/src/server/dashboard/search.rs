@@ -71,12 +71,16 @@ pub(super) async fn search(node: &Node, query: &Query, limit: u32) -> Result<Sea
     Ok(found)
 }
 
+/// Returns the text before the first incomplete or invalid character.
+pub(super) fn utf8_prefix(text: &[u8]) -> &str {
+    text.utf8_chunks().next().map_or("", |chunk| chunk.valid())
+}
+
 impl SearchPage {
     /// Adds a key that matches. Keys come in order, so those of a folder follow each other.
     fn add(&mut self, key: &[u8], query: &Query, after: Option<&[u8]>, limit: usize) {
         self.count += 1;
-        let text = key.utf8_chunks().next().map_or("", |chunk| chunk.valid());
-        let rest = text.strip_prefix(&query.prefix).filter(|_| query.folders);
+        let rest = utf8_prefix(key).strip_prefix(&query.prefix).filter(|_| query.folders);
         let slash = rest.and_then(|rest| rest.find('/'));
         let name = slash.map_or(key, |at| &key[..=query.prefix.len() + at]);
         if after.is_some_and(|after| name <= after) {

@@ -2,7 +2,7 @@
 
 use hyper::header::{AUTHORIZATION, CONNECTION, HeaderMap, HeaderValue, UPGRADE};
 use hyper::http::Extensions;
-use hyper::{Request, Response, StatusCode};
+use hyper::{Request, StatusCode};
 use hyper_util::rt::TokioIo;
 use raft_core::consensus::PeerProcess;
 use raft_core::types::{Incarnation, Level, NodeId};
@@ -16,6 +16,7 @@ use crate::node::transport::header::{self, level, text};
 use crate::node::transport::{Duplicate, frame, receive};
 use crate::server::http::body::RequestBody;
 use crate::server::http::problem::{Code, Problem};
+use crate::server::http::response::Response;
 use crate::settings::config::Config;
 
 const LOG_TARGET: &str = "raft_node::server::endpoints::accept";
@@ -27,7 +28,7 @@ const UPGRADE_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(5);
 ///
 /// # Errors
 /// 400, 403 or 409 if the caller is refused; 503 if this node has failed.
-pub(crate) async fn accept(request: Request<RequestBody>, node: &Node) -> Result<Response<()>, Problem> {
+pub(crate) async fn accept(request: Request<RequestBody>, node: &Node) -> Result<Response, Problem> {
     let refused =
         |problem: &Problem| tracing::debug!(target: LOG_TARGET, reason = %problem.detail, "refused a stream");
     let (from, incarnation) = check(request.headers(), node.config()).inspect_err(refused)?;
@@ -63,7 +64,7 @@ pub(crate) async fn accept(request: Request<RequestBody>, node: &Node) -> Result
         return Err(error.into());
     }
     tokio::spawn(receive_until_closed(request, node.clone(), (from, incarnation), caller.number));
-    let mut response = Response::new(());
+    let mut response = Response::default();
     *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
     let headers = response.headers_mut();
     headers.insert(CONNECTION, HeaderValue::from_static("upgrade"));

@@ -17,7 +17,7 @@ use crate::api::protocol::{
     IDEMPOTENCY_ANSWERED_BELOW, IDEMPOTENCY_KEY, IDEMPOTENCY_SEQUENCE, RAFT_REVISION,
 };
 use crate::client::{ApiResponse, Client, ClientError, ProxyRequest};
-use crate::server::dashboard::{Dashboard, DashboardError, StandaloneDashboard};
+use crate::server::dashboard::{Dashboard, DashboardError, MemberSource, StandaloneDashboard};
 use crate::server::http::body::{self, RequestBody};
 use crate::server::http::connections::{Connections, limit_within_rlimit};
 use crate::server::http::cors::OriginPolicy;
@@ -43,7 +43,7 @@ impl StandaloneDashboard {
     /// When the operating system reports an error.
     pub async fn serve(self, shutdown: Receiver<bool>) -> Result<(), DashboardError> {
         let relay = DashboardProxy {
-            dashboard: Dashboard::of_client(self.client.clone(), shutdown.clone()),
+            dashboard: Dashboard::new(MemberSource::Client(self.client.clone()), shutdown.clone()),
             origins: OriginPolicy::local(),
             requests: MemoryBudget::new(DEFAULT_BUDGET_BYTES),
             responses: MemoryBudget::new(DEFAULT_BUDGET_BYTES),
@@ -66,12 +66,8 @@ struct DashboardProxy {
     client: Client,
 }
 
+/// No path counts as unary: a browser sends few requests, and hyper handles all of them.
 impl Handler for DashboardProxy {
-    /// A browser sends few requests, and hyper handles all of them.
-    fn is_unary(&self, _: &str) -> bool {
-        false
-    }
-
     async fn handle(&self, parts: &Parts, body: &mut RequestBody, connection: &ConnectionState) -> Response {
         self.answer(parts, body, connection).await.unwrap_or_else(|problem| problem.response())
     }
@@ -186,15 +182,10 @@ fn write_name(headers: &HeaderMap) -> Result<HeaderValue, Problem> {
 
 /// Returns the path and query without the timeout, because the client tells each node how much time is left.
 fn without_timeout(path: &str, query: Option<&str>) -> String {
-    let mut target = path.to_owned();
-    let name = Param::TimeoutMs.name();
-    let is_timeout = |part: &&str| part.split('=').next().is_some_and(|found| found == name);
-    let parts = query.into_iter().flat_map(|query| query.split('&')).filter(|part| !is_timeout(part));
-    for (position, part) in parts.enumerate() {
-        target.push(if position == 0 { '?' } else { '&' });
-        target.push_str(part);
-    }
-    target
+    let is_timeout = |part: &&str| part.split('=').next() == Some(Param::TimeoutMs.name());
+    let parts = query.into_iter().flat_map(|query| query.split('&'));
+    let kept: Vec<&str> = parts.filter(|part| !is_timeout(part)).collect();
+    if kept.is_empty() { path.to_owned() } else { format!("{path}?{}", kept.join("&")) }
 }
 
 /// Turns a node's response into a response.

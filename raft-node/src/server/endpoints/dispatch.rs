@@ -21,7 +21,7 @@ use crate::api::protocol::frames::CallHead;
 use crate::network::tls;
 use crate::node::access::Credentials;
 use crate::node::{Key, Node, SessionStep};
-use crate::server::dashboard::{self, Dashboard};
+use crate::server::dashboard::{self, Dashboard, MemberSource};
 use crate::server::etcd::Etcd;
 use crate::server::http::body::{self, RequestBody};
 use crate::server::http::connections::Connections;
@@ -70,19 +70,16 @@ impl Api {
         let budgets =
             MemoryBudgets::new(node.config().limits.buffer_mib << 20, node.config().request_timeout);
         let origins = Arc::new(OriginPolicy::of_node(node.config()).following(node.subscribe_members()));
+        let streams = ROUTES.iter().filter(|route| route.is(RouteFlag::Stream));
         Api {
             etcd: Etcd::new(&node, &origins, &budgets),
             budgets,
             request_metrics: RequestMetrics::new(),
             connections,
             max_value: node.config().max_value_bytes,
-            streams: ROUTES
-                .iter()
-                .filter(|route| route.is(RouteFlag::Stream))
-                .map(|route| route.path)
-                .collect(),
+            streams: streams.map(|route| route.path).collect(),
             origins,
-            dashboard: Dashboard::of_node(&node, shutdown),
+            dashboard: Dashboard::new(MemberSource::Node(node.clone()), shutdown),
             node,
         }
     }
@@ -127,11 +124,8 @@ impl Api {
         connection: &ConnectionState,
     ) -> Response {
         let mut response = result.unwrap_or_else(|problem| connection.bounds().counted(&problem).response());
-        self.origins.add_cors_headers(
-            route.map_or(CorsAccess::Own, |route| route.pages),
-            &parts.headers,
-            &mut response,
-        );
+        let pages = route.map_or(CorsAccess::Own, |route| route.pages);
+        self.origins.add_cors_headers(pages, &parts.headers, &mut response);
         self.count(route, response.status(), connection.taken());
         response
     }
@@ -139,12 +133,8 @@ impl Api {
     /// Records an answered request.
     pub(super) fn count(&self, route: Option<&Route>, status: StatusCode, took: Duration) {
         self.request_metrics.count(route, status, took);
-        route_metrics::log_if_slow(
-            &self.node.node_metrics().slow,
-            || request_metrics::named(route),
-            status.as_u16(),
-            took,
-        );
+        let slow = &self.node.node_metrics().slow;
+        route_metrics::log_if_slow(slow, request_metrics::named(route), status.as_u16(), took);
     }
 }
 
@@ -204,7 +194,8 @@ impl Handler for Api {
         };
         if matches!(route.run, RouteHandler::Upgrade) && requests_upgrade(&parts.headers, "raft") {
             let request = Request::from_parts(parts.clone(), std::mem::take(body));
-            return Box::pin(upgrade_to_peer(request, &self.node)).await;
+            let accepted = Box::pin(accept_peer::accept(request, &self.node)).await;
+            return accepted.unwrap_or_else(|problem| problem.response());
         }
         let admitted = match self.origins.check_request_host(parts) {
             Ok(()) => self.node.admit(Credentials::of(parts), route.need).await.map_err(Problem::from),
@@ -212,27 +203,12 @@ impl Handler for Api {
         };
         let response = match admitted {
             Ok(node) => {
-                self.dispatch(RequestContext {
-                    api: self,
-                    node: &node,
-                    route,
-                    parts,
-                    body,
-                    connection,
-                    named,
-                })
-                .await
+                let call = RequestContext { api: self, node: &node, route, parts, body, connection, named };
+                self.dispatch(call).await
             }
             Err(problem) => Err(problem),
         };
         self.finish(Some(route), parts, response, connection)
-    }
-}
-
-async fn upgrade_to_peer(request: Request<RequestBody>, node: &Node) -> Response {
-    match accept_peer::accept(request, node).await {
-        Ok(granted) => granted.map(|()| Body::default()),
-        Err(problem) => problem.response(),
     }
 }
 
@@ -248,9 +224,8 @@ impl RequestContext<'_> {
             [] => (Bytes::new(), None),
             _ => self.body().await.map(|(body, _, reservation)| (body, reservation))?,
         };
-        let body = Body::from(
-            handler(JsonRequest { node: self.node, named: self.named, query, body, session }).await?,
-        );
+        let request = JsonRequest { node: self.node, named: self.named, query, body, session };
+        let body = Body::from(handler(request).await?);
         if self.route.is(RouteFlag::Numbered) {
             return Ok(response::json(self.budgeted(body)?));
         }

@@ -29,16 +29,11 @@ impl Api {
         let connections = &self.connections;
         let bounds = connections.bounds();
         let limit = |name, max: usize, used, refused| LimitUsage { name, max: max as u64, used, refused };
-        let bound = |name, of: &RequestLimit| LimitUsage {
-            name,
-            max: of.max(),
-            used: of.peak(),
-            refused: of.refused(),
-        };
+        let bound = |name, of: &RequestLimit| limit(name, of.max() as usize, of.peak(), of.refused());
         let budget = |name, of: &MemoryBudget| limit(name, limits.buffer_mib << 20, of.used(), of.refused());
         let store_bytes = limits.store_mib << 20;
         vec![
-            limit("connections", connections.limit(), connections.open() as u64, connections.refused()),
+            limit("connections", connections.limit(), connections.open() as u64, connections.refused.get()),
             limit("requests", limits.requests, metrics.open_requests.get(), metrics.overloaded.get()),
             limit("watchers", limits.watchers, watchers.open, watchers.refused),
             bound("head_bytes", &bounds.head),

@@ -39,7 +39,7 @@ pub(super) struct MetricsInput<'a> {
 impl MetricsInput<'_> {
     /// Returns the text of `/metrics` in the OpenMetrics format.
     pub(super) fn render(&self) -> String {
-        let mut scrape = MetricsScrape::new();
+        let mut scrape = MetricsScrape::default();
         self.requests.add_to(&mut scrape, self.etcd_calls);
         self.add_node_metrics(&mut scrape);
         add_quorum_metrics(&mut scrape, self.status);
@@ -48,11 +48,8 @@ impl MetricsInput<'_> {
         count_writes(&mut scrape, self.metrics);
         // An object can run out of disk space before the log does.
         let is_full = self.status.problems.iter().any(|problem| problem.code == "disk_full");
-        scrape.gauge(
-            "disk_full",
-            "1 while the disk is full",
-            self.metrics.disk_full.get().max(is_full.into()),
-        );
+        let help = "1 while the disk is full";
+        scrape.gauge("disk_full", help, self.metrics.disk_full.get().max(is_full.into()));
         count_elections(&mut scrape, self.metrics);
         add_queue_metrics(&mut scrape, self.metrics, self.backlog);
         add_peer_metrics(&mut scrape, self.status);
@@ -117,11 +114,8 @@ fn count_writes(scrape: &mut MetricsScrape, metrics: &NodeMetrics) {
     scrape.counters("proposals", "Writes of this node's clients, by what became of them", results);
     let help = "From when this node got a client's write until it was committed and applied";
     scrape.add("commit_duration_seconds", help, commits);
-    scrape.add(
-        "fsync_duration_seconds",
-        "How long syncs of the log took (fdatasync)",
-        metrics.syncs.snapshot(),
-    );
+    let help = "How long syncs of the log took (fdatasync)";
+    scrape.add("fsync_duration_seconds", help, metrics.syncs.snapshot());
     scrape.gauge("disk_hangs", "1 while the disk does not answer", metrics.disk_hangs.get());
 }
 

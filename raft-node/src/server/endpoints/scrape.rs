@@ -13,25 +13,22 @@ use prometheus_client::registry::{Metric, Registry};
 /// The names and values of a sample's labels.
 pub(super) type Labels = Vec<(&'static str, String)>;
 
+/// The labels and the value of a sample.
+pub(super) type Sample = (Labels, u64);
+
 /// The metrics of one response.
+#[derive(Default)]
 pub(super) struct MetricsScrape(Registry);
 
 impl MetricsScrape {
-    pub(super) fn new() -> MetricsScrape {
-        MetricsScrape(Registry::default())
-    }
-
     pub(super) fn add(&mut self, name: &str, help: &str, metric: impl Metric) {
         self.0.register(format!("raft_{name}"), help, metric);
     }
 
     /// Adds the process's memory under Prometheus' usual name, which `etcdctl check datascale` looks for.
     pub(super) fn memory(&mut self, bytes: u64) {
-        self.0.register(
-            "process_resident_memory_bytes",
-            "Memory that the process uses",
-            ConstGauge::new(bytes),
-        );
+        let help = "Memory that the process uses";
+        self.0.register("process_resident_memory_bytes", help, ConstGauge::new(bytes));
     }
 
     pub(super) fn gauge(&mut self, name: &str, help: &str, value: impl Into<u64>) {
@@ -47,23 +44,13 @@ impl MetricsScrape {
     }
 
     /// Adds a gauge with labels. Without samples, the text does not mention it.
-    pub(super) fn gauges(
-        &mut self,
-        name: &str,
-        help: &str,
-        samples: impl IntoIterator<Item = (Labels, u64)>,
-    ) {
+    pub(super) fn gauges(&mut self, name: &str, help: &str, samples: impl IntoIterator<Item = Sample>) {
         let samples = samples.into_iter().map(|(labels, value)| (labels, ConstGauge::new(value)));
         self.add(name, help, Labelled(MetricType::Gauge, samples.collect()));
     }
 
     /// As [`MetricsScrape::gauges`], for a counter.
-    pub(super) fn counters(
-        &mut self,
-        name: &str,
-        help: &str,
-        samples: impl IntoIterator<Item = (Labels, u64)>,
-    ) {
+    pub(super) fn counters(&mut self, name: &str, help: &str, samples: impl IntoIterator<Item = Sample>) {
         let samples = samples.into_iter().map(|(labels, value)| (labels, ConstCounter::new(value)));
         self.add(name, help, Labelled(MetricType::Counter, samples.collect()));
     }
@@ -77,7 +64,7 @@ impl MetricsScrape {
 }
 
 /// A sample with one label.
-pub(super) fn sample(label: &'static str, of: impl ToString, value: impl Into<u64>) -> (Labels, u64) {
+pub(super) fn sample(label: &'static str, of: impl ToString, value: impl Into<u64>) -> Sample {
     (vec![(label, of.to_string())], value.into())
 }
 

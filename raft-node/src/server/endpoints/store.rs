@@ -4,15 +4,14 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use hyper::StatusCode;
-use hyper::header::{CONTENT_TYPE, ETAG, HeaderValue, X_CONTENT_TYPE_OPTIONS};
+use hyper::header::{ETAG, HeaderValue, X_CONTENT_TYPE_OPTIONS};
 use raft_core::kv::{Attach, Operation, Set};
 use raft_core::types::LogIndex;
 use serde::de::IgnoredAny;
 
 use super::dispatch::{Api, RequestContext};
 use crate::api::protocol::{ErrorCause, RAFT_REVISION};
-use crate::api::rows::push_number;
-use crate::api::rows::push_written;
+use crate::api::rows::{push_number, push_written};
 use crate::api::value::{BytesAs, push_json, push_string};
 use crate::node::{
     Consistency, Deleted, Item, Key, ListRequest, Node, ReadOptions, Value, WriteOptions, Written,
@@ -167,18 +166,15 @@ pub(super) async fn get(call: &RequestContext<'_>) -> Result<Response, Problem> 
 /// `GET /api/raw/{key}` and `GET /api/raw?key=`.
 pub(super) async fn raw_get(call: &RequestContext<'_>) -> Result<Response, Problem> {
     let (key, options) = read_request(call)?;
-    let Some(item) = read(call.api, call.node, key, options).await? else {
+    let Some(Item { value, revision }) = read(call.api, call.node, key, options).await? else {
         return Err(Problem::new(Code::NotFound, ErrorCause::KeyNotSet.text()));
     };
-    let Item { value, revision } = item;
     if input::is_known(call.headers(), revision.0) {
         return Ok(not_modified(revision.0));
     }
-    let reservation = call.api.budgets.responses.take(value.len())?;
     let (media, data) = raw(value);
-    let mut response = Response::new(Body::from(data).holding(reservation));
+    let mut response = response::ok(media.name(), call.budgeted(Body::from(data))?);
     let headers = response.headers_mut();
-    headers.insert(CONTENT_TYPE, HeaderValue::from_static(media.name()));
     headers.insert(RAFT_REVISION, HeaderValue::from(revision.0));
     headers.insert(ETAG, response::etag(revision.0));
     // Prevent browsers from treating stored bytes as a page of this origin.

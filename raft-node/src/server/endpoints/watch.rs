@@ -18,7 +18,7 @@ use crate::api::rows::{push_changes, push_number};
 use crate::api::value::BytesAs;
 use crate::node::{WatchRequest, Watcher};
 use crate::server::http::problem::Problem;
-use crate::server::http::response::{self, LazyStream, Response};
+use crate::server::http::response::{self, LazyStream, Response, StreamSource};
 use crate::server::memory_budget::{MemoryBudget, Reservation};
 use crate::server::store_json::selected;
 
@@ -77,7 +77,7 @@ pub(super) async fn watch(call: &RequestContext<'_>) -> Result<Response, Problem
     let watcher = match call.node.watch(request).await {
         // After an error, the browser would not connect once more.
         Err(error) if last_event.is_some() && is_transient(&error) => {
-            return Ok(response::lazy_events(LazyStream::beginning(last(error), None)));
+            return Ok(response::events(StreamSource::beginning(last(error), None)));
         }
         watcher => watcher?,
     };
@@ -93,7 +93,7 @@ pub(super) async fn watch(call: &RequestContext<'_>) -> Result<Response, Problem
         unsent: Bytes::new(),
         reservation: None,
     };
-    let mut response = response::lazy_events(LazyStream::beginning(begins, Some(stream.rest())));
+    let mut response = response::events(StreamSource::beginning(begins, Some(stream.rest())));
     if let Some(id) = call.node.cluster_id().await.and_then(|id| id.to_string().parse().ok()) {
         response.headers_mut().insert(RAFT_CLUSTER, id);
     }

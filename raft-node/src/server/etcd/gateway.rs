@@ -16,7 +16,7 @@ use super::service::Service;
 use crate::server::http::body::{self, RequestBody};
 use crate::server::http::cors::CorsAccess;
 use crate::server::http::problem::{self, Problem};
-use crate::server::http::response::{self, LazyStream, Response};
+use crate::server::http::response::{self, LazyStream, Response, StreamSource};
 use crate::server::http::timeouts::ConnectionState;
 use crate::server::memory_budget::Reservation;
 
@@ -91,7 +91,10 @@ async fn call(
     let mut running = found.begin(call, Requests::Json(Some(request), service.budgets.requests.clone()));
     let Responses { data, reservation } = running.next().await?.unwrap_or_default();
     if let MethodKind::Endless(_) = found.run() {
-        return Ok(response::parts("application/json", lines(data.into_bytes(), reservation, Some(running))));
+        let lines = lines(data.into_bytes(), reservation, Some(running));
+        // There is no `Connection: close`: Patroni ends a watch through its connection's socket, which
+        // Python's client forgets after that header.
+        return Ok(response::live("application/json", StreamSource::LazyStream(lines)));
     }
     // The length is known then, so the client can keep its connection.
     let mut all = Vec::from(data.into_bytes());

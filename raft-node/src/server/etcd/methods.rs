@@ -286,7 +286,7 @@ impl ResolvedMethod {
         // The time of the other calls is up to their clients.
         if let MethodKind::Unary(_) = self.run() {
             tally.count(status, Some(took));
-            let route = || ("POST", METHODS[self.row].path(self.format));
+            let route = ("POST", METHODS[self.row].path(self.format));
             route_metrics::log_if_slow(&service.node.node_metrics().slow, route, status, took);
         } else {
             tally.count(status, None);

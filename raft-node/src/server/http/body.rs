@@ -62,13 +62,6 @@ impl IncomingBody {
             IncomingBody::Http2(body) => body.chunk().await,
         }
     }
-
-    async fn unwanted_chunk(&mut self) -> Result<Option<Bytes>, Problem> {
-        match self {
-            IncomingBody::Http1(body) => chunk(body).await,
-            IncomingBody::Http2(body) => body.unwanted_chunk().await,
-        }
-    }
 }
 
 impl Default for RequestBody {
@@ -140,19 +133,15 @@ async fn read_arriving(
 
 /// Returns the next chunk, or `None` at the end.
 async fn chunk(body: &mut Incoming) -> Result<Option<Bytes>, Problem> {
-    loop {
-        match body.frame().await {
-            None => return Ok(None),
-            Some(Ok(frame)) => match frame.into_data() {
-                Ok(data) => return Ok(Some(data)),
-                // Ignore trailers.
-                Err(_) => continue,
-            },
-            Some(Err(error)) => {
-                return Err(Problem::bad_request(format!("the body is incomplete: {error}")));
-            }
+    while let Some(frame) = body.frame().await {
+        let frame =
+            frame.map_err(|error| Problem::bad_request(format!("the body is incomplete: {error}")))?;
+        // Ignore trailers.
+        if let Ok(data) = frame.into_data() {
+            return Ok(Some(data));
         }
     }
+    Ok(None)
 }
 
 /// Waits for the rest of a short body before its response is sent. HAProxy can otherwise use the connection
@@ -162,9 +151,8 @@ pub(super) async fn finish(body: &mut RequestBody) {
     let RequestBody::Incoming(IncomingBody::Http1(body)) = body else { return };
     let is_short = body.size_hint().exact().is_some_and(|size| size <= SMALL_BODY_BYTES as u64);
     if is_short && !body.is_end_stream() {
-        let dropping = async { while let Ok(Some(_)) = chunk(body).await {} };
         // After the time limit, the client gets its response anyway.
-        let _ = tokio::time::timeout(FINISH_TIME, dropping).await;
+        drain_http1(body, FINISH_TIME).await;
     }
 }
 
@@ -173,25 +161,27 @@ pub(super) async fn finish(body: &mut RequestBody) {
 pub(super) fn leave(body: &mut RequestBody) {
     // HTTP/2 calls `drain_http2`, after the response.
     if !body.is_http2()
-        && let RequestBody::Incoming(IncomingBody::Http1(body)) = std::mem::take(body)
+        && let RequestBody::Incoming(IncomingBody::Http1(mut body)) = std::mem::take(body)
         && !body.is_end_stream()
     {
-        tokio::spawn(drain(IncomingBody::Http1(body)));
+        // After the time limit, the connection closes anyway.
+        tokio::spawn(async move { drain_http1(&mut body, DRAIN_TIME).await });
     }
 }
 
 /// Drops the rest of an HTTP/2 body once its response is sent. Otherwise the stream would be reset, and curl
 /// and HAProxy would then discard the response.
 pub(super) async fn drain_http2(body: RequestBody) {
-    if let RequestBody::Incoming(IncomingBody::Http2(body)) = body
+    if let RequestBody::Incoming(IncomingBody::Http2(mut body)) = body
         && !body.has_ended()
     {
-        Box::pin(drain(IncomingBody::Http2(body))).await;
+        let dropping = async { while let Ok(Some(_)) = body.unwanted_chunk().await {} };
+        // After the time limit, the stream closes anyway.
+        let _ = Box::pin(tokio::time::timeout(DRAIN_TIME, dropping)).await;
     }
 }
 
-async fn drain(mut body: IncomingBody) {
-    let dropping = async { while let Ok(Some(_)) = body.unwanted_chunk().await {} };
-    // After the time limit, the connection or stream closes anyway.
-    let _ = tokio::time::timeout(DRAIN_TIME, dropping).await;
+async fn drain_http1(body: &mut Incoming, limit: Duration) {
+    let dropping = async { while let Ok(Some(_)) = chunk(body).await {} };
+    let _ = tokio::time::timeout(limit, dropping).await;
 }

@@ -24,7 +24,8 @@ pub(crate) struct Connections {
     limit: usize,
     /// The limits on each request.
     bounds: Arc<RequestLimits>,
-    refused: AtomicMetric,
+    /// The connections that were refused.
+    pub(crate) refused: AtomicMetric,
     rejections: Arc<Semaphore>,
     table: Mutex<SlotTable>,
     changed: Notify,
@@ -103,16 +104,6 @@ impl Connections {
     /// Returns the right to answer a connection without a slot, unless too many others are being answered.
     pub(crate) fn rejection_permit(&self) -> Option<OwnedSemaphorePermit> {
         Arc::clone(&self.rejections).try_acquire_owned().ok()
-    }
-
-    /// Counts a connection that was refused.
-    pub(crate) fn count_refusal(&self) {
-        self.refused.add_one();
-    }
-
-    /// Returns how many connections were refused.
-    pub(crate) fn refused(&self) -> u64 {
-        self.refused.get()
     }
 
     /// Tells all connections to finish their requests and close.

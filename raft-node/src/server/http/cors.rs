@@ -40,7 +40,7 @@ const ALLOWED_HEADERS: &str = "authorization, content-type, idempotency-answered
 const EXPOSED_HEADERS: &str = "etag, raft-cluster, raft-revision, retry-after";
 
 /// The rules of one server.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct OriginPolicy {
     /// The configured origins of the members' pages.
     origins: BTreeSet<String>,
@@ -75,13 +75,7 @@ impl OriginPolicy {
 
     /// Returns the rules of a server on loopback that allows only its own pages.
     pub(crate) fn local() -> OriginPolicy {
-        OriginPolicy {
-            origins: BTreeSet::new(),
-            names: Some(BTreeSet::new()),
-            schemes: &["http"],
-            members: None,
-            allowed: AllowedOrigins::default(),
-        }
+        OriginPolicy { names: Some(BTreeSet::new()), schemes: &["http"], ..OriginPolicy::default() }
     }
 
     /// Also allows the pages of current members.
@@ -172,18 +166,11 @@ impl OriginPolicy {
     /// # Errors
     /// 403.
     pub(crate) fn check_request_host(&self, parts: &Parts) -> Result<(), Problem> {
-        if self.names.is_none() {
-            return Ok(());
-        }
+        let Some(names) = &self.names else { return Ok(()) };
         let host = parts.uri.authority().map(|authority| authority.as_str());
         let host = host.or_else(|| parts.headers.get(HOST)?.to_str().ok());
         // Browsers always send the name, so a request without one is not from a browser.
-        host.map_or(Ok(()), |host| self.check_host(host))
-    }
-
-    /// As [`OriginPolicy::check_request_host`], for the `HOST:PORT` that a request names.
-    fn check_host(&self, host: &str) -> Result<(), Problem> {
-        let Some(names) = &self.names else { return Ok(()) };
+        let Some(host) = host else { return Ok(()) };
         let bare = without_port(host);
         // No host name ends in a number, so browsers take such a text for an IPv4 address, or refuse it.
         let is_number = bare.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.');

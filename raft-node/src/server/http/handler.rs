@@ -40,7 +40,9 @@ pub(crate) trait Handler: Send + Sync + 'static {
     }
 
     /// Whether each request to this path gets one response of known length: no stream, and no upgrade.
-    fn is_unary(&self, path: &str) -> bool;
+    fn is_unary(&self, _path: &str) -> bool {
+        false
+    }
 
     /// Whether to answer requests to this path even if there is no free connection slot.
     fn is_exempt_from_connection_limit(&self, _path: &str) -> bool {
@@ -99,18 +101,13 @@ pub(crate) fn requests_upgrade(headers: &HeaderMap, protocol: &str) -> bool {
 /// Checks the header `Host` of a request that hyper has read (RFC 9112 §3.2).
 fn check_host(handler: &impl Handler, parts: &Parts) -> Result<(), Problem> {
     let count = parts.headers.get_all(HOST).iter().count();
-    match count {
-        1 => Ok(()),
-        // HAProxy's health checks in HTTP/1.1 have none.
-        0 if parts.version < Version::HTTP_11
-            || handler.is_exempt_from_connection_limit(parts.uri.path()) =>
-        {
-            Ok(())
-        }
-        _ => Err(Problem::bad_request(format!(
-            "an HTTP/1.1 request has one header Host, and this one has {count}"
-        ))),
+    // HAProxy's health checks in HTTP/1.1 have none.
+    let is_optional =
+        || parts.version < Version::HTTP_11 || handler.is_exempt_from_connection_limit(parts.uri.path());
+    if count == 1 || (count == 0 && is_optional()) {
+        return Ok(());
     }
+    Err(Problem::bad_request(format!("an HTTP/1.1 request has one header Host, and this one has {count}")))
 }
 
 /// Passes a request to the handler, and updates the connection's phase.

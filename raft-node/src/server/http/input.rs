@@ -193,11 +193,9 @@ pub(crate) fn media(
     plain_body(headers)?;
     let given = headers.get(CONTENT_TYPE).map_or(Ok(""), |value| value.to_str()).unwrap_or("?");
     let mut parts = given.split(';').map(str::trim);
-    let media = match parts.next() {
-        Some(kind) if kind.eq_ignore_ascii_case("application/json") => Some(MediaType::Json),
-        Some(kind) if kind.eq_ignore_ascii_case("application/octet-stream") => Some(MediaType::OctetStream),
-        _ => None,
-    };
+    let kind = parts.next().unwrap_or_default();
+    let known = [MediaType::Json, MediaType::OctetStream];
+    let media = known.into_iter().find(|media| kind.eq_ignore_ascii_case(media.name()));
     let utf8 = parts.all(|part| match part.split_once('=') {
         Some((name, value)) if name.trim().eq_ignore_ascii_case("charset") => {
             let charset = value.trim().trim_matches(['"', '\'']);
@@ -313,10 +311,8 @@ fn single<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Result<Option<&'a [u
 fn number(headers: &HeaderMap, name: &HeaderName) -> Result<Option<u64>, Problem> {
     let Some(value) = single(headers, name)? else { return Ok(None) };
     let digits = std::str::from_utf8(value).ok().filter(|text| text.bytes().all(|b| b.is_ascii_digit()));
-    match digits.and_then(|text| text.parse().ok()) {
-        Some(number) => Ok(Some(number)),
-        None => Err(Problem::bad_request(format!("the header {name} must be a whole number below 2^64"))),
-    }
+    let invalid = || Problem::bad_request(format!("the header {name} must be a whole number below 2^64"));
+    digits.and_then(|text| text.parse().ok()).map(Some).ok_or_else(invalid)
 }
 
 #[cfg(test)]

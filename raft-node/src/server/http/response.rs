@@ -38,7 +38,7 @@ pub(crate) enum Part {
 }
 
 /// The source of a stream.
-enum StreamSource {
+pub(crate) enum StreamSource {
     /// Ends without an error when the sender is dropped.
     Events(mpsc::Receiver<Bytes>),
     Chunks(mpsc::Receiver<Result<Bytes, StreamAborted>>),
@@ -55,14 +55,6 @@ pub(crate) type NextChunk = Option<(Bytes, LazyStream)>;
 /// The rest of a stream.
 pub(crate) struct LazyStream(pub(crate) Pin<Box<dyn Future<Output = NextChunk> + Send>>);
 
-impl LazyStream {
-    /// This part, and the rest after it.
-    pub(crate) fn beginning(part: Bytes, rest: Option<LazyStream>) -> LazyStream {
-        let rest = rest.unwrap_or_else(|| LazyStream(Box::pin(std::future::ready(None))));
-        LazyStream(Box::pin(std::future::ready(Some((part, rest)))))
-    }
-}
-
 impl std::fmt::Debug for StreamSource {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("StreamSource")
@@ -70,6 +62,12 @@ impl std::fmt::Debug for StreamSource {
 }
 
 impl StreamSource {
+    /// This part, and the rest after it.
+    pub(crate) fn beginning(part: Bytes, rest: Option<LazyStream>) -> StreamSource {
+        let rest = rest.unwrap_or_else(|| LazyStream(Box::pin(std::future::ready(None))));
+        StreamSource::LazyStream(LazyStream(Box::pin(std::future::ready(Some((part, rest))))))
+    }
+
     fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Part, StreamAborted>>> {
         let data = match self {
             StreamSource::Events(events) => ready!(events.poll_recv(cx)).map(Ok),
@@ -226,30 +224,12 @@ pub(crate) fn etag(revision: u64) -> HeaderValue {
 }
 
 /// Returns 200 with a stream of events.
-pub(crate) fn events(events: mpsc::Receiver<Bytes>) -> Response {
-    event_stream(StreamSource::Events(events))
-}
-
-/// Returns 200 with a stream of events that are made one after another.
-pub(crate) fn lazy_events(events: LazyStream) -> Response {
-    event_stream(StreamSource::LazyStream(events))
-}
-
-/// Returns 200 with a stream of this media type, each of whose parts is a chunk.
-///
-/// It has no `Connection: close`: Patroni ends a watch through its connection's socket, which Python's client
-/// forgets after that header.
-#[cfg(feature = "etcd")]
-pub(crate) fn parts(media_type: &'static str, parts: LazyStream) -> Response {
-    live(media_type, StreamSource::LazyStream(parts))
-}
-
-fn event_stream(events: StreamSource) -> Response {
+pub(crate) fn events(events: StreamSource) -> Response {
     closing(live("text/event-stream", events))
 }
 
 /// Returns 200 with a stream whose parts must reach the client at once.
-fn live(media_type: &'static str, parts: StreamSource) -> Response {
+pub(crate) fn live(media_type: &'static str, parts: StreamSource) -> Response {
     let mut response = stream(media_type, parts);
     // Otherwise nginx keeps the parts until it has several kilobytes of them.
     let name = HeaderName::from_static("x-accel-buffering");

@@ -30,15 +30,9 @@ impl RouteMetrics {
     }
 }
 
-/// Logs a request that took long. `named` returns its method and route.
-pub(crate) fn log_if_slow(
-    slow: &SlowLog,
-    named: impl FnOnce() -> (&'static str, &'static str),
-    status: u16,
-    took: Duration,
-) {
+/// Logs a request that took long.
+pub(crate) fn log_if_slow(slow: &SlowLog, (method, route): (&str, &str), status: u16, took: Duration) {
     if let Some(unlogged) = slow.should_log(took) {
-        let (method, route) = named();
         tracing::warn!(
             target: SlowLog::TARGET,
             method,

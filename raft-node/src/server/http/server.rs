@@ -153,7 +153,7 @@ fn reject<H: Handler>(
     handler: &Arc<H>,
     connections: &Arc<Connections>,
 ) {
-    let Some(permit) = connections.rejection_permit() else { return connections.count_refusal() };
+    let Some(permit) = connections.rejection_permit() else { return connections.refused.add_one() };
     let acceptor = Arc::clone(acceptor);
     let handler = Arc::clone(handler);
     let connections = Arc::clone(connections);
@@ -161,19 +161,14 @@ fn reject<H: Handler>(
         let _permit = permit;
         let Ok(Ok(opened)) = timeout(SHUTDOWN_GRACE, acceptor.open(stream, handler.accepts_http2())).await
         else {
-            return connections.count_refusal();
+            return connections.refused.add_one();
         };
         let (stream, read) = match opened {
             Accepted::Stream(mut stream, caller) => {
                 let read = read_line(&mut stream).await;
                 if read.starts_with(http2::PREFACE_START) {
-                    let timed = (Arc::clone(&connection), ConnectionTimer::new(connection));
-                    let serving = http2::serve(
-                        (stream, read, caller),
-                        timed,
-                        &*handler,
-                        Origin::OverLimit(&connections),
-                    );
+                    let (timer, origin) = (ConnectionTimer::new(connection), Origin::OverLimit(&connections));
+                    let serving = http2::serve((stream, read, caller), timer, &*handler, origin);
                     // The client has one grace period to send a request, and one to read the response.
                     return drop(timeout(2 * SHUTDOWN_GRACE, Box::pin(serving)).await);
                 }
@@ -188,7 +183,7 @@ fn reject<H: Handler>(
             Accepted::NeedsTls(stream) => (stream, Bytes::new()),
         };
         tracing::debug!("a connection was refused: all places are taken by requests under way");
-        connections.count_refusal();
+        connections.refused.add_one();
         TrackedSocket::new(stream, read, connection)
             .send_and_close(protocol_errors::too_many_connections(connections.limit()))
             .await;
@@ -238,15 +233,14 @@ async fn serve_connection<H: Handler>(
     };
     match start {
         Ok(read) if read.starts_with(http2::PREFACE_START) => {
-            Box::pin(http2::serve((stream, read, caller), (connection, timer), &*handler, Origin::Direct))
-                .await;
+            Box::pin(http2::serve((stream, read, caller), timer, &*handler, Origin::Direct)).await;
         }
         Ok(read) => {
             let socket = TrackedSocket::new(stream, read, Arc::clone(&connection));
             let upgrade = serve_http1(socket, &caller, &connection, &mut timer, &*handler, true).await;
             match upgrade {
                 Some(upgrade) if upgrade.is_http2 => {
-                    Box::pin(serve_upgraded_http2(upgrade, caller, (connection, timer), &*handler)).await;
+                    Box::pin(serve_upgraded_http2(upgrade, caller, timer, &*handler)).await;
                 }
                 Some(upgrade) => upgrade.serve(&caller, &connection, timer, &*handler).await,
                 None => {}
@@ -262,14 +256,13 @@ async fn serve_connection<H: Handler>(
 async fn serve_upgraded_http2(
     mut upgrade: Upgrade,
     caller: Caller,
-    (connection, timer): (Arc<ConnectionState>, ConnectionTimer),
+    timer: ConnectionTimer,
     handler: &impl Handler,
 ) {
     let Some((mut stream, read)) = upgrade.take_socket().await else { return };
-    let Ok(read) = timeout(FIRST_BYTE_TIMEOUT, read_preface(&mut stream, read, &connection)).await else {
-        return;
-    };
-    http2::serve((stream, read, caller), (connection, timer), handler, Origin::Upgrade).await;
+    let preface = read_preface(&mut stream, read, &timer.connection);
+    let Ok(read) = timeout(FIRST_BYTE_TIMEOUT, preface).await else { return };
+    http2::serve((stream, read, caller), timer, handler, Origin::Upgrade).await;
 }
 
 /// Reads until it is clear whether the connection uses HTTP/2.

@@ -163,13 +163,8 @@ impl ConnectionState {
     }
 
     /// Returns the limits on each request.
-    pub(crate) fn bounds(&self) -> &RequestLimits {
+    pub(crate) fn bounds(&self) -> &Arc<RequestLimits> {
         &self.bounds
-    }
-
-    /// As [`ConnectionState::bounds`], for a body that outlives this state.
-    pub(super) fn shared_bounds(&self) -> Arc<RequestLimits> {
-        Arc::clone(&self.bounds)
     }
 
     /// Reports that the server begins to read a body.
@@ -252,11 +247,6 @@ impl ConnectionState {
         state.wake();
     }
 
-    /// Whether a request reached the handler.
-    fn has_request(&self) -> bool {
-        self.state.lock().has_request
-    }
-
     /// Reports that something has arrived.
     pub(super) fn on_read(&self) {
         let mut state = self.state.lock();
@@ -299,7 +289,7 @@ pub(crate) enum TimerAction {
 
 /// The timer of a connection.
 pub(crate) struct ConnectionTimer {
-    connection: Arc<ConnectionState>,
+    pub(super) connection: Arc<ConnectionState>,
     timer: Pin<Box<Sleep>>,
     /// Whether the timer will wake the connection's task.
     is_set: bool,
@@ -390,7 +380,7 @@ impl TrackedSocket {
 
     /// Whether the client got no answer at all.
     pub(crate) fn is_silent(&self) -> bool {
-        self.silent && !self.connection.has_request()
+        self.silent && !self.connection.state.lock().has_request
     }
 
     /// Sends a last answer and closes the connection.

@@ -6,7 +6,6 @@ pub(crate) mod operations;
 mod parsed_object;
 mod request;
 mod response;
-mod watching;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -14,12 +13,11 @@ use bytes::Bytes;
 use raft_core::kv::{Keys, Listing, ListingContent, Operation, OperationResult, Transaction};
 
 use crate::api::error::RequestError;
-use crate::node::{Node, ReadOptions, WriteOptions};
-use crate::server::http::query::Query;
+use crate::node::{Node, ReadOptions, WatchRequest, WriteOptions};
+use crate::server::http::query::{Query, WATCH};
 
 pub(crate) use parsed_object::{lease_id, wrong};
 pub(crate) use request::{ConditionalWrite, OPERATION, TRANSACTION};
-pub(crate) use watching::watch_request;
 
 /// `POST /api/txn`.
 pub(crate) async fn transact(
@@ -94,4 +92,14 @@ pub(crate) fn selected(query: &Query) -> Result<Keys, RequestError> {
 pub(crate) async fn range(node: &Node, query: &Query, options: ReadOptions) -> Result<Vec<u8>, RequestError> {
     let (page, revision) = node.range(listing(query)?, query.revision, options).await?;
     Ok(response::range(&page, revision))
+}
+
+/// Reads a request that comes without HTTP: `/api/watch`, with its query parameters.
+pub(crate) fn watch_request(target: &str) -> Result<WatchRequest, RequestError> {
+    let (path, query) = target.split_once('?').map_or((target, None), |(path, query)| (path, Some(query)));
+    if path != "/api/watch" {
+        return Err(wrong(format!("{path} is no watch: use /api/watch")));
+    }
+    let query = Query::parse(query, WATCH).map_err(|problem| wrong(problem.detail))?;
+    Ok(WatchRequest { keys: selected(&query)?, since: query.since, previous: query.previous })
 }

@@ -166,11 +166,8 @@ fn header(name: &str, description: &str, schema: ObjectBuilder) -> Parameter {
 /// Describes the headers that compare a key with what the client knows.
 fn conditional_headers(method: &str) -> Vec<Parameter> {
     if method == "GET" {
-        return vec![header(
-            "If-None-Match",
-            "An earlier `ETag`: 304 means that the value is the same.",
-            text(),
-        )];
+        let description = "An earlier `ETag`: 304 means that the value is the same.";
+        return vec![header("If-None-Match", description, text())];
     }
     let tag = || text().pattern(Some("^(\\*|\"[0-9]{1,18}\")$"));
     vec![
@@ -217,6 +214,7 @@ fn one_of(values: [&str; 2]) -> ObjectBuilder {
 }
 
 fn query_parameter(param: Param, is_required: bool) -> Parameter {
+    const TIMEOUT: &str = "The time limit in milliseconds. After that, the answer is 503 or 504.";
     let switch = || ObjectBuilder::new().schema_type(Type::Boolean);
     let (description, schema) = match param {
         Param::Key => ("The key. `.`, `..` and slashes have no special meaning here.", key_schema()),
@@ -225,14 +223,8 @@ fn query_parameter(param: Param, is_required: bool) -> Parameter {
             "`linearizable` (default) sees every write acknowledged before; `stale` returns what this node has.",
             one_of(["linearizable", "stale"]),
         ),
-        Param::TimeoutMs => (
-            "The time limit in milliseconds. After that, the answer is 503 or 504.",
-            whole_number(1, MAX_TIMEOUT_MS),
-        ),
-        Param::LongTimeoutMs => (
-            "The time limit in milliseconds. After that, the answer is 503 or 504.",
-            whole_number(1, MAX_LONG_TIMEOUT_MS),
-        ),
+        Param::TimeoutMs => (TIMEOUT, whole_number(1, MAX_TIMEOUT_MS)),
+        Param::LongTimeoutMs => (TIMEOUT, whole_number(1, MAX_LONG_TIMEOUT_MS)),
         Param::Prefix => ("Only keys that start with this.", text()),
         Param::Limit => ("The most keys or leases to return.", whole_number(1, u64::from(u32::MAX))),
         Param::After => ("Only keys after this one.", text()),

@@ -87,7 +87,7 @@ pub(super) enum Origin<'a> {
 /// Serves a connection until it ends. `read` has its first bytes.
 pub(super) async fn serve<H: Handler>(
     (stream, read, caller): (Stream, Bytes, Caller),
-    (connection, mut timer): (Arc<ConnectionState>, ConnectionTimer),
+    mut timer: ConnectionTimer,
     handler: &H,
     origin: Origin<'_>,
 ) {
@@ -97,6 +97,7 @@ pub(super) async fn serve<H: Handler>(
         return;
     }
     let over_limit = if let Origin::OverLimit(connections) = origin { Some(connections) } else { None };
+    let connection = Arc::clone(&timer.connection);
     let socket = Mutex::new(Socket::new(stream, read, Arc::clone(&connection)));
     let shared = Shared {
         handler,

@@ -39,7 +39,7 @@ pub(super) async fn serve<H: Handler>(
         }
         in_flight => {
             let length = parts.headers.get(CONTENT_LENGTH).and_then(|text| text.to_str().ok()?.parse().ok());
-            let (bounds, memory) = (connection.shared_bounds(), shared.small_bodies.clone());
+            let (bounds, memory) = (Arc::clone(connection.bounds()), shared.small_bodies.clone());
             let body = Http2Body::new((stream, length), bounds, memory, in_flight);
             (RequestBody::Incoming(IncomingBody::Http2(Box::new(body))), None)
         }
@@ -63,7 +63,7 @@ fn check_limits<H: Handler>(shared: &Shared<'_, H>, parts: &Parts) -> Option<(St
     if let Some(connections) = shared.over_limit {
         shared.connection.close();
         if !shared.handler.is_exempt_from_connection_limit(parts.uri.path()) {
-            connections.count_refusal();
+            connections.refused.add_one();
             return Some((
                 StatusCode::TOO_MANY_REQUESTS,
                 protocol_errors::connection_limit(connections.limit()),

@@ -416,12 +416,12 @@ async fn a_connection_beyond_the_limit_gets_an_error() {
     let (status, code, detail) = problem(&mut server.send(GET).await).await;
     assert_eq!((status, code.as_str()), (429, "overloaded"));
     assert!(detail.contains("max-connections"), "{detail}");
-    assert_eq!((server.connections.open(), server.connections.refused()), (1, 1));
+    assert_eq!((server.connections.open(), server.connections.refused.get()), (1, 1));
     let mut response = String::new();
     let twice = "GET /important?a HTTP/1.1\r\nHost: h\r\n\r\n".repeat(2);
     server.send(&twice).await.read_to_string(&mut response).await.unwrap();
     assert_eq!(response.matches("HTTP/1.1 200").count(), 1, "the connection ends after it: {response}");
-    assert_eq!(server.connections.refused(), 1);
+    assert_eq!(server.connections.refused.get(), 1);
     server.echo.release.notify_one();
     assert!(read_until(&mut busy, "\r\n\r\n").await.starts_with("HTTP/1.1 200"));
 }
