@@ -199,10 +199,30 @@ impl From<RequestError> for Problem {
 impl From<FailureCode> for Code {
     fn from(code: FailureCode) -> Code {
         match code {
-            FailureCode::OutcomeUnknown | FailureCode::Interrupted => Code::Timeout,
-            // The others have the same name in both, except those with which only clients and starting
-            // nodes fail.
-            code => Code::named(code.as_str()).unwrap_or(Code::Failed),
+            FailureCode::BadRequest => Code::BadRequest,
+            FailureCode::Unauthorized => Code::Unauthorized,
+            FailureCode::Forbidden => Code::Forbidden,
+            FailureCode::LeaseNotFound => Code::LeaseNotFound,
+            FailureCode::Conflict => Code::Conflict,
+            FailureCode::OtherStateMachine => Code::OtherStateMachine,
+            FailureCode::Compacted => Code::Compacted,
+            FailureCode::ConditionFailed => Code::ConditionFailed,
+            FailureCode::TooLarge => Code::TooLarge,
+            FailureCode::Overloaded => Code::Overloaded,
+            FailureCode::NoLeader => Code::NoLeader,
+            FailureCode::DiskFull => Code::DiskFull,
+            FailureCode::ShuttingDown => Code::ShuttingDown,
+            FailureCode::Failed => Code::Failed,
+            FailureCode::Timeout | FailureCode::OutcomeUnknown | FailureCode::Interrupted => Code::Timeout,
+            // Only clients and starting nodes fail like this.
+            FailureCode::Config
+            | FailureCode::Listen
+            | FailureCode::DataDirectory
+            | FailureCode::Damaged
+            | FailureCode::System
+            | FailureCode::Unreachable
+            | FailureCode::Protocol
+            | FailureCode::Forked => Code::Failed,
         }
     }
 }
