@@ -1,4 +1,4 @@
-"""Many consumers of a queue are killed, paused and stopped at random, also beside consumers of 0.5.0."""
+"""Many consumers of a queue are killed, paused and stopped at random, also beside the previous release."""
 
 import random
 import signal
@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from raft_harness import Process, eventually
 from raft_harness.python_binding import solo
-from raft_harness.releases import previous_package
+from raft_harness.releases import PREVIOUS_VERSION, previous_package
 from raft_harness.seeds import seed
 from raft_py import Queue, QueueCounts, QueueEmptyError, RaftNode
 
@@ -117,7 +117,7 @@ def test_consumers_of_the_previous_release_alone_deliver_delayed_jobs(tmp_path: 
             for n in range(20):
                 put(queue, n, n % 4)
             check_effects(node, 20)
-            assert node.keys("by/") == ["by/0.5.0"]
+            assert node.keys("by/") == [f"by/{PREVIOUS_VERSION}"]
             with pytest.raises(QueueEmptyError):
                 queue.claim(0)
         finally:

@@ -16,6 +16,8 @@ from raft_harness.process import REPOSITORY
 _RELEASE_0_4 = "58e2f575"
 _RELEASE_0_5 = "ee4279e2"
 PREVIOUS_RELEASE = "aa4c1e29"
+PREVIOUS_VERSION = "0.6.0"
+_UNOPTIMISED = "MATURIN_PEP517_ARGS=--profile dev", "CARGO_PROFILE_DEV_DEBUG=0"
 _RELEASES = REPOSITORY / "target/releases"
 
 
@@ -44,9 +46,9 @@ def _package(commit: str, *variables: str) -> Path:
 
 
 def previous_package() -> Path:
-    """Returns a directory for PYTHONPATH with the previous release's raft_py. Its wheel can be unzipped
-    there."""
-    return _package(PREVIOUS_RELEASE)
+    """Returns a directory for PYTHONPATH with the previous release's raft_py, unoptimised. Its wheel can be
+    unzipped there."""
+    return _package(PREVIOUS_RELEASE, *_UNOPTIMISED)
 
 
 def package_of_0_5() -> Path:
@@ -56,7 +58,7 @@ def package_of_0_5() -> Path:
 
 def package_of_0_4() -> Path:
     """An unoptimised 0.4.0, the last release whose `Database` runs its methods on every replica."""
-    return _package(_RELEASE_0_4, "MATURIN_PEP517_ARGS=--profile dev", "CARGO_PROFILE_DEV_DEBUG=0")
+    return _package(_RELEASE_0_4, *_UNOPTIMISED)
 
 
 def codec_of_0_5() -> ModuleType:
