@@ -186,12 +186,11 @@ fn a_cluster_without_running_nodes_exits() {
 fn a_port_in_use_stops_it_before_it_starts() {
     let directory = tempdir().unwrap();
     let base = free_ports(3);
-    let taken = TcpListener::bind(("127.0.0.1", base + 1)).unwrap();
+    let _taken = TcpListener::bind(("127.0.0.1", base + 1)).unwrap();
     let line =
         refusal(&run(directory.path(), &["cluster", "--no-dashboard", "--base-port", &base.to_string()]));
     assert!(line.contains(&(base + 1).to_string()) && line.contains("--base-port"), "{line}");
-    drop(taken);
-    assert!(all_free(base));
+    assert!(is_free(base) && is_free(base + 2));
     assert!(!directory.path().join("raft-data").exists());
 }
 
@@ -199,13 +198,12 @@ fn a_port_in_use_stops_it_before_it_starts() {
 fn a_dashboard_whose_port_is_in_use_stops_it_before_it_starts() {
     let directory = tempdir().unwrap();
     let base = free_ports(4);
-    let taken = TcpListener::bind(("127.0.0.1", base + 3)).unwrap();
+    let _taken = TcpListener::bind(("127.0.0.1", base + 3)).unwrap();
     let port = base.to_string();
     let dashboard = (base + 3).to_string();
     let arguments = ["cluster", "--base-port", &port, "--dashboard-port", &dashboard];
     let line = refusal(&run(directory.path(), &arguments));
     assert!(line.contains(&dashboard) && line.contains("--dashboard-port"), "{line}");
-    drop(taken);
     assert!(all_free(base));
     assert!(!directory.path().join("raft-data").exists());
 }

@@ -1,7 +1,7 @@
 //! Runs the built command in a temporary directory, without the `RAFT_` variables of the environment.
 
 use std::io::{BufRead, BufReader, Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Output, Stdio};
 use std::sync::atomic::{AtomicU16, Ordering};
@@ -10,6 +10,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process};
+use tokio::net::TcpSocket;
 
 /// The limit for anything that a test expects to happen. A passing test never waits that long.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
@@ -80,9 +81,12 @@ pub(crate) fn free_ports(count: u16) -> u16 {
     panic!("no {count} free ports in a row")
 }
 
-/// Whether the port is free.
+/// Whether the port is free. The probe does not listen: a process that another test is starting has this
+/// one's sockets until it calls `exec`, and a listener would keep the port in use.
 pub(crate) fn is_free(port: u16) -> bool {
-    TcpListener::bind(("127.0.0.1", port)).is_ok()
+    let probe = TcpSocket::new_v4().unwrap();
+    probe.set_reuseaddr(true).unwrap();
+    probe.bind(([127, 0, 0, 1], port).into()).is_ok()
 }
 
 /// Returns the whole response to a GET request, including the headers.
