@@ -99,6 +99,8 @@ async fn check(reason: &str, error: &str, keep_alive: &str) {
         }
     }
     until(async || node.explain().await.reasons.iter().any(|found| found.code == reason)).await;
+    // Calls see the new state at the end of the iteration that has reported it, so wait for the next one.
+    node.explain().await;
     if let Some(mut open) = open {
         assert_eq!(outcome(timeout(TIMEOUT, open.next()).await.unwrap()), error, "{reason}: open watch");
     }
