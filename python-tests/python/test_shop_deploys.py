@@ -239,9 +239,11 @@ class Shop(ShopHosts):
             return dump(a) == dump(b) == dump(c)
         return False
 
-    def check_results(self, expected_problems: frozenset[str] = frozenset()) -> None:
+    def check_results(self) -> None:
         def is_healthy(host: str) -> bool:
-            return {it["code"] for it in self.ask(host, "/api/why")["reasons"]} <= expected_problems
+            # Each test ends with replicas that diverge and heal, which their nodes report for an hour.
+            assert {it["code"] for it in self.ask(host, "/api/why")["reasons"]} <= {"replica_replaced"}
+            return True
 
         with RaftClient(self.peers.values(), timeout=TIMEOUT) as client:
             client.query({"call": "totals"}, on="orders")
@@ -405,7 +407,7 @@ def test_a_long_migration_a_rollback_and_a_corrupt_leader_lose_nothing(tmp_path:
             assert shop.order("a", 0) == "0", "the rollback has taken effect"
             shop.corrupt_and_lead("c")
         eventually(shop.has_shipped_all, "the workers ship every order", TIMEOUT, 1)
-        shop.check_results(expected_problems=frozenset({"replica_replaced"}))
+        shop.check_results()
         assert all(worker.running for worker in shop.workers.values())
         assert not [read for read in shop.reads if read.missing_orders > 0]
         print(f"{len(shop.acknowledged)} orders, {len(shop.reads)} reads")
