@@ -50,11 +50,11 @@ pub enum Effect<'a> {
     /// It replaces a key's value, its lease, or both.
     Set(&'a Set),
     /// It computes a key's value from the old one. The key keeps its lease. The size limits of the store
-    /// assume that the new value is a number, or no longer than the old value and `given` together.
+    /// assume that the new value is a number.
     Update {
         /// The key.
         key: &'a Bytes,
-        /// The value that the client sent with the operation, if any.
+        /// Always `None`: the only update is an increment, which has no value.
         given: Option<&'a Value>,
     },
     /// It removes keys.
