@@ -173,6 +173,21 @@ def test_the_advice_after_a_replay_has_broken_a_migration_recovers_the_data(host
         assert latest(bank).balance == 500
 
 
+@pytest.mark.full
+def test_the_advice_after_a_crash_and_two_edits_recovers_the_data(host):
+    class Renamed(Bank):
+        deposit = None
+
+    host.deposit_without_a_snapshot(50)
+    with host.node(bank := LimitedBank()):
+        bank.deposit(7)
+    with host.node(bank := Renamed()), pytest.raises(FailedError, match=r"last worked.*node\.snapshot"):
+        latest(bank)
+    with host.node(LimitedBank()) as node:
+        node.snapshot()
+    assert host.total(Renamed) == 57
+
+
 def slow_bank(wait):
     class SlowBank(Bank):
         is_stopping = False

@@ -131,5 +131,7 @@ def test_running_nodes_also_detect_divergence(raft_cluster: Callable[..., RaftCl
         problems = (problem for node in cluster for problem in node.status().get("problems", ()))
         return next((problem["detail"] for problem in problems if problem["code"] == "object_failed"), None)
 
-    assert "its state differs" in eventually(isolated, "a node isolates it")
+    detail = eventually(isolated, "a node isolates it")
+    assert "its state differs" in detail
+    assert "Restart the node with the same code as the others, or correct the command" in detail
     assert not any("failed" in node.status() for node in cluster)

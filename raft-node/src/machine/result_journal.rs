@@ -171,10 +171,11 @@ impl ResultJournal {
     fn describe(&self, index: u64, command: &[u8]) -> String {
         format!(
             "the command at log index {index}, {}, has another result on replay than its caller received. \
-             The code has changed, or is not deterministic. Restart the node with the earlier code, and \
-             raise the version to change a command. To accept the new outcomes instead, delete {} and \
-             restart. That directory has only checksums, but commands that the new code rejects, such as \
-             calls of a renamed method, lose their effects",
+             The code has changed, or is not deterministic. Restart the node with the earlier code that \
+             last worked, and take a snapshot (in Python, call node.snapshot()). Raise the version to change \
+             a command in a rolling upgrade. To accept the new outcomes instead, delete {} and restart. That \
+             directory has only checksums, but commands that the new code rejects, such as calls of a \
+             renamed method, lose their effects",
             String::from_utf8_lossy(&command[..command.len().min(QUOTED_BYTES)]),
             self.directory.display()
         )
