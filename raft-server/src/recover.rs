@@ -27,8 +27,8 @@ disks were rolled back, for example to machine images. If a quorum still has its
 current data, start those nodes instead: then nothing is lost. The new cluster begins
 with the most up-to-date surviving log, which may lack writes that the old
 cluster acknowledged. The command first compares the data directories, whose nodes
-must be stopped. It changes nothing without --yes. To keep a cluster version that
-is held for a downgrade, add --no-revision-bump.
+must be stopped. It changes nothing without --yes. If the cluster version is held
+for a downgrade, the comparison says how to keep it.
 
 Examples:
   Compare the survivors:

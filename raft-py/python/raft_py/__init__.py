@@ -7,8 +7,8 @@
 ...         client.get("name")
 'Raft Cluster'
 
-All errors are subclasses of `RaftError`. Nodes log to the logger `raft_py`. Nothing is printed unless the
-program configures `logging`.
+All errors are subclasses of `RaftError`. Nodes log to the logger `raft_py`. Unless the program configures
+`logging`, only a few important warnings are printed.
 """
 
 import raft_py._forbid_free_threading

@@ -50,7 +50,8 @@ pub(crate) struct ConnectionArgs {
 /// Options of a command. The shell accepts them again for a single line.
 #[derive(Args, Clone, Copy, Debug, Default)]
 pub(crate) struct RequestOptions {
-    /// The timeout of a request, including retries, as 5s or milliseconds [default: 5s]
+    /// The timeout of a request, including retries, as 5s or milliseconds
+    /// [default: 5s, or 60s for snapshots and membership changes]
     #[arg(long, global = true, value_name = "DURATION",
           value_parser = crate::arg_parsers::timeout_ms)]
     pub(super) timeout: Option<u64>,
