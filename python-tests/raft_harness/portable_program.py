@@ -8,6 +8,7 @@ import shutil
 import sys
 import threading
 import time
+from concurrent.futures import ThreadPoolExecutor, wait
 
 from raft_py import AsyncLock, AsyncRaftClient, Lock, RaftClient, RaftError, RaftNode, latest, replicated
 from raft_py.database import Database
@@ -49,11 +50,15 @@ def wait_until(condition):
 
 
 def use_lock():
-    with RaftClient(list(PEERS.values()), timeout=TIMEOUT) as client:
-        with Lock(client, "report"):
-            assert not Lock(client, "report").acquire(timeout=0.2)
+    def wait_for_lock():
         with Lock(client, "report"):
             print("lock")
+
+    with RaftClient(list(PEERS.values()), timeout=TIMEOUT) as client, ThreadPoolExecutor() as pool:
+        with Lock(client, "report"):
+            waiter = pool.submit(wait_for_lock)
+            assert not wait([waiter], timeout=0.5).done
+        waiter.result(TIMEOUT)
 
 
 async def use_async_client():
