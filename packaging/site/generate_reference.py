@@ -26,7 +26,7 @@ def main() -> None:
     arguments = parser.parse_args()
     server = Path(os.environ.get("RAFT_SERVER_BIN", REPOSITORY / "target/quick/raft-server"))
     if not server.is_file():
-        parser.error(f"{server} does not exist: run cargo build --release, or set RAFT_SERVER_BIN")
+        parser.error(f"{server} does not exist: run ./test, or set RAFT_SERVER_BIN")
     root = cli_reference.read_command(server.resolve())
     pages = {
         "cli.md": cli_reference.cli_page(root),
