@@ -153,7 +153,9 @@ def test_each_call_of_a_slow_method_has_its_own_timeout() -> None:
                 False,
             )
             may_finish.set()
-            assert await asyncio.gather(slow, third, fourth) == [2, 5, 6]
+            # Calls with different timeouts are separate requests, which can arrive in either order.
+            assert await asyncio.gather(slow, third, fourth) in ([2, 5, 6], [2, 3, 4])
+            assert await write(5, None) == 7
 
     with solo(state_machine=(journal := Journal())) as node:
         await_merging(node, journal.write)
