@@ -1,6 +1,7 @@
 """The broker and the result backend for Celery. `test_three_hosts.py` tests them through failures."""
 
 import contextlib
+import json
 import os
 import queue
 import runpy
@@ -22,7 +23,7 @@ from celery.exceptions import ChordError, TaskRevokedError
 from raft_harness import TIMEOUT, Process, eventually
 from raft_harness.python_binding import environment, solo
 from raft_harness.web_servers import kill_group
-from raft_py import ConfigError, RaftClient, RaftNode, TooLargeError
+from raft_py import BadRequestError, ConfigError, RaftClient, RaftNode, TooLargeError
 from raft_py._adapters.celery import consumers, routing
 
 APPLICATION = """
@@ -163,6 +164,18 @@ def drain(connection: kombu.Connection, count: int, messages: list[Any]) -> None
         connection.drain_events(timeout=TIMEOUT)
     with pytest.raises(TimeoutError):
         connection.drain_events(timeout=0.3)
+
+
+def test_the_client_of_a_channel_shows_the_waiting_messages(node: RaftNode) -> None:
+    with connect(node) as connection, connection.SimpleQueue("jobs") as jobs:
+        client = connection.channel().client
+        assert (client.llen("jobs"), client.lindex("jobs", -1)) == (0, None)
+        for n in range(3):
+            jobs.put(n, headers={"n": n})
+        jobs.get_nowait()
+        assert (client.llen("jobs"), json.loads(client.lindex("jobs", -1))["headers"]) == (2, {"n": 1})
+        with pytest.raises(BadRequestError, match="only -1"):
+            client.lindex("jobs", 0)
 
 
 @pytest.mark.full

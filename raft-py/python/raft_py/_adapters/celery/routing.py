@@ -14,12 +14,13 @@ from typing import NamedTuple
 
 from raft_py._adapters.celery.namespace import Namespace
 from raft_py._coroutines import run_blocking
-from raft_py._errors import LeaseNotFoundError
+from raft_py._errors import BadRequestError, LeaseNotFoundError
 from raft_py._kv import requests
 from raft_py._kv.lease import ManagedLease
-from raft_py._kv.recipe_io import REVOKE_TIMEOUT
+from raft_py._kv.recipe_io import REVOKE_TIMEOUT, Deadline
 from raft_py._kv.requests import Key, first_match
 from raft_py._recipes import queue_algorithms, queue_requests
+from raft_py._recipes.queue_search import find_free
 
 _SUBSCRIPTION_TTL = 60.0
 # A request has no more copies of a message than fit into this size.
@@ -119,9 +120,26 @@ def unbind(keys: Namespace, binding: Binding) -> None:
     keys.send(requests.delete(binding.key(keys), None))
 
 
-def size(keys: Namespace, queue: str) -> int:
-    """Counts the messages that are neither claimed nor delayed."""
-    return max(0, keys.send(queue_requests.count_free(keys.key("queues", queue), [0, _MAX_JOB_NUMBER]))[0])
+class QueueMonitor:
+    """The two commands of Redis's client with which applications monitor their queues."""
+
+    def __init__(self, keys: Namespace) -> None:
+        self._keys = keys
+
+    def llen(self, name: str) -> int:
+        """Counts the messages that are neither claimed nor delayed."""
+        count = queue_requests.count_free(self._keys.key("queues", name), [0, _MAX_JOB_NUMBER])
+        return max(0, self._keys.send(count)[0])
+
+    def lindex(self, name: str, index: int) -> bytes | None:
+        """Returns the oldest of these messages, whose index in Redis is -1."""
+        if index != -1:
+            raise BadRequestError(f"the index is {index!r}: lindex supports only -1, the oldest message")
+        keys, queue = self._keys, self._keys.key("queues", name)
+        while jobs := keys.run(partial(find_free, keys.io, queue, Deadline(None)))[0]:
+            if items := keys.items(f"{queue}/items/{jobs[0]}"):
+                return str(items[0].value).encode()
+        return None
 
 
 def purge(keys: Namespace, queue: str) -> int:

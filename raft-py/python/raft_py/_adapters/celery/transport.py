@@ -35,7 +35,7 @@ class Channel(virtual.Channel):
         super().__init__(connection, **options)
         requests.milliseconds(self.claim_ttl)
         self._transport, self._keys, self._settler = connection, connection.keys, connection.settler
-        self._prefetch = Prefetch()
+        self._prefetch, self.client = Prefetch(), routing.QueueMonitor(self._keys)
         self._threads: dict[str, Consumer] = {}
         self._claims: dict[str, Claim] = {}
 
@@ -47,7 +47,7 @@ class Channel(virtual.Channel):
             self._transport.temporary_queues.add(queue)
 
     def _size(self, queue: str) -> int:
-        return routing.size(self._keys, queue)
+        return self.client.llen(queue)
 
     def _purge(self, queue: str) -> int:
         return routing.purge(self._keys, queue)
