@@ -216,6 +216,11 @@ def test_a_location_is_a_node_a_client_an_import_path_or_endpoints(node: RaftNod
             node.address,
             [node.address],
             f":token@{node.address}",
+            f"raft://{__name__}.imported/",
+            f"raft://:token@{node.address},{node.address}/",
+            f"raft://http://token@{node.address}",
+            f"raft://{node.address};raft://{node.address}",
+            [f"raft://{node.address}", node.address],
         ):
             assert Blocking(location).get("k") == 1
     for location, why in [("no_such.node", "cannot import"), ("os.sep", "is a str"), (5, "is a int")]:

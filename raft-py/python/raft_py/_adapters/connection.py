@@ -62,7 +62,9 @@ class Connection(Calls):
 
 
 def _backend_at(location: object) -> Backend:
-    """Accepts a node or client, its import path, or endpoints."""
+    """Accepts a node or client, its import path, or endpoints. The last two may be `raft://` URLs."""
+    if isinstance(location, (str, list, tuple)):
+        location = ",".join(_parts_of(location if isinstance(location, str) else ",".join(location)))
     found = location
     if isinstance(location, str) and _IMPORT_PATH.fullmatch(location):
         try:
@@ -72,13 +74,18 @@ def _backend_at(location: object) -> Backend:
                 f"cannot import {location!r}: {error}. Give the import path of a node or client, such as "
                 "state.node, or endpoints with their ports"
             ) from error
-    elif isinstance(location, (str, list, tuple)):
-        parts = location.split(",") if isinstance(location, str) else location
-        endpoints = tuple(part.strip() for part in parts if part.strip())
+    elif isinstance(location, str):
+        endpoints = _parts_of(location)
         found = _clients.get(endpoints) or _clients.setdefault(endpoints, _new_client(endpoints))
     if not isinstance(found, (BlockingCalls, Calls)):
         raise ConfigError(f"{location!r} is a {type(found).__name__}: it must be a RaftNode or a client")
     return found._backend
+
+
+def _parts_of(location: str) -> tuple[str, ...]:
+    """Splits a location at commas, and between Celery's failover URLs. The client parses each endpoint."""
+    parts = re.split(r",|;(?=raft://)", location)
+    return tuple(filter(None, (part.strip().removeprefix("raft://").removesuffix("/") for part in parts)))
 
 
 def _new_client(endpoints: tuple[str, ...]) -> RaftClient:
