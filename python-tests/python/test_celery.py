@@ -4,9 +4,9 @@ import contextlib
 import json
 import os
 import queue
+import re
 import runpy
 import signal
-import sys
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -20,11 +20,14 @@ import pytest
 import raft_py.celery
 from celery import Celery, chord
 from celery.exceptions import ChordError, TaskRevokedError
-from raft_harness import TIMEOUT, Process, eventually
-from raft_harness.python_binding import environment, solo
-from raft_harness.web_servers import kill_group
-from raft_py import BadRequestError, ConfigError, RaftClient, RaftNode, TooLargeError
-from raft_py._adapters.celery import consumers, routing
+from celery.worker.consumer import Connection as ConnectionStep
+from raft_harness import TIMEOUT, eventually
+from raft_harness.celery_site import celery
+from raft_harness.python_binding import run, solo
+from raft_harness.tiers import full
+from raft_py import BadRequestError, RaftClient, RaftNode, TooLargeError
+from raft_py._adapters.celery import delays, routing
+from raft_py._kv import watch
 
 APPLICATION = """
 import os, time
@@ -69,17 +72,6 @@ app.conf.beat_schedule = {{"tick": {{"task": "tick", "schedule": 0.2}}}}
 
 
 @contextlib.contextmanager
-def celery(directory: Path, subcommand: str, *options: str) -> Iterator[Process]:
-    command = [sys.executable, "-m", "celery", "--app", "tasks", subcommand, *options]
-    process = Process(command, directory / f"{subcommand}.log", directory, environment())
-    try:
-        yield process
-    finally:
-        kill_group(process)
-        print(process.output())
-
-
-@contextlib.contextmanager
 def worker(node: RaftNode, directory: Path, *options: str, ttl: float = TIMEOUT) -> Iterator[Any]:
     """Yields the names of the application's module, and the worker's `process`."""
     settings = {"address": node.address, "url": f"raft://{node.address}", "timeout": TIMEOUT, "ttl": ttl}
@@ -112,7 +104,7 @@ def test_a_worker_runs_workflows_and_leaves_only_results(node: RaftNode, tmp_pat
         assert eventually(lambda: tasks.app.control.ping(["w@h"]), "it responds") == [{"w@h": {"ok": "pong"}}]
         tasks.process.send(signal.SIGTERM)
         assert tasks.process.wait() == 0
-    lasting = [item.key for item in node.items() if not (item.lease and "/results/" in item.key)]
+    lasting = [it.key for it in node.items() if not (it.lease and re.search("/(results|producers)/", it.key))]
     assert lasting == ["celery/bindings/celery/celery/celery/", "celery/queues/celery/last"]
 
 
@@ -199,7 +191,7 @@ def test_the_prefetch_limit_spans_queues_and_a_close_requeues(node: RaftNode) ->
 def test_the_store_hides_a_task_until_shortly_before_its_eta(
     node: RaftNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(consumers, "_MAX_HOLD", 0.5)
+    monkeypatch.setattr(delays, "_MAX_HOLD", 0.5)
     eta = datetime.now(UTC) + timedelta(seconds=3)
     with connect(node) as connection, connection.SimpleQueue("jobs") as jobs:
         jobs.put("tomorrow", headers={"eta": (eta + timedelta(1)).isoformat()})
@@ -275,15 +267,68 @@ def test_a_token_for_the_prefix_suffices_and_is_not_shown(tmp_path: Path) -> Non
             assert app.control.purge() == 1
 
 
+@pytest.mark.parametrize(
+    ("form", "warnings"),
+    [(":{0}", 0), full("{0}", 1), full("http://:{0},http://:{0}", 0), full("{0};raft://{0}", 1)],
+)
+def test_reports_do_not_show_the_token_of_a_url(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture, form: str, warnings: int
+) -> None:
+    (tmp_path / "token").write_text(token := "r" * 32)
+    with solo(token_file=tmp_path / "token") as node:
+        url = "raft://" + form.format(f"{token}@{node.address}")
+        with Celery(broker=url, backend=url, set_as_current=False) as app, app.connection().clone() as clone:
+            app.conf.update(CACHES={"default": {"LOCATION": url}})
+            assert app.send_task("task").state == "PENDING"
+            assert clone.default_channel.client.llen("celery") == 1
+            stats = ConnectionStep.info(None, SimpleNamespace(connection=clone))
+            assert token not in f"{stats} {app.bugreport()} {app.conf.table()} {clone} {caplog.text}"
+    assert caplog.text.count("set RAFT_TOKEN") == warnings
+
+
+def test_a_rejected_message_goes_to_the_end_of_its_queue(node: RaftNode) -> None:
+    with connect(node) as connection, connection.SimpleQueue("jobs") as jobs:
+        jobs.put("a")
+        jobs.put("b")
+        jobs.get(timeout=TIMEOUT).requeue()
+        messages = [jobs.get(timeout=TIMEOUT) for _ in range(2)]
+        assert [(it.payload, it.delivery_info["redelivered"]) for it in messages] == [
+            ("b", False),
+            ("a", True),
+        ]
+        assert [json.loads(it.value)["body"] for it in node.items("celery/queues/jobs/items/")] == [
+            "Yg==",
+            "YQ==",
+        ]
+
+
+def test_an_eta_without_a_time_zone_is_utc(node: RaftNode) -> None:
+    program = f"""
+        import datetime, kombu, raft_py.celery
+        os.environ["TZ"] = "CST6"
+        time.tzset()
+        jobs = kombu.Connection("raft://{node.address}").SimpleQueue("jobs")
+        jobs.put("now", headers={{"eta": datetime.datetime.now(datetime.UTC).isoformat()[:19]}})
+        print(jobs.qsize())
+    """
+    assert run(program).stdout == "1\n"
+
+
 @pytest.mark.full
-@pytest.mark.parametrize("password", ["secret", "secret/1"])
-def test_a_password_is_refused_and_is_not_shown(node: RaftNode, password: str) -> None:
-    url = f"raft://:{password}@{node.address}"
-    with Celery(broker=url, backend=url, set_as_current=False) as app, app.connection() as connection:
-        for call in (connection.connect, lambda: app.AsyncResult("id").state):
-            with pytest.raises(ConfigError, match="has a password") as raised:
-                call()
-            assert "secret" not in str(raised.value) + connection.as_uri() + app.backend.as_uri()
+def test_waiting_for_a_group_downloads_only_its_results(
+    node: RaftNode, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def store_next() -> None:
+        backend.store_result(f"foreign{len(unfinished)}", 0, "SUCCESS")
+        if unfinished:
+            backend.store_result(unfinished.pop(0), 1, "SUCCESS")
+
+    parse, changes, unfinished = watch._change, [], ["a", "c", "b"]
+    monkeypatch.setattr(watch, "_change", lambda *change: changes.append(change) or parse(*change))
+    backend = Celery(backend=f"raft://{node.address}", set_as_current=False).backend
+    assert [name for name, _ in backend.get_many("abc", TIMEOUT, on_interval=store_next)] == ["a", "c", "b"]
+    assert changes
+    assert "foreign" not in str(changes)
 
 
 @pytest.mark.full

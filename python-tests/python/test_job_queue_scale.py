@@ -273,6 +273,15 @@ def test_the_cost_of_a_job_does_not_grow_with_the_delayed_ones(node: RaftNode) -
 
 
 @pytest.mark.full
+def test_a_consumer_starts_without_listing_many_delayed_jobs(node: RaftNode) -> None:
+    put_delayed(node, 3000)
+    with CountingClient(node) as client:
+        with pytest.raises(QueueEmptyError):
+            Queue(client, "jobs").claim(0)
+        assert client.cost()[1] <= 500
+
+
+@pytest.mark.full
 def test_the_oldest_free_job_is_found_among_delayed_and_deleted_ones(node: RaftNode) -> None:
     choose, queue = random.Random(seed()), Queue(node, "jobs")
     delayed: set[int] = set()

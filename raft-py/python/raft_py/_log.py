@@ -10,6 +10,7 @@ from raft_py._threads import start_thread
 LOG = logging.getLogger("raft_py")
 _MACHINE_LOG = logging.getLogger("raft_py.state_machine")
 RECIPES_LOG = logging.getLogger("raft_py.recipes")
+CELERY_LOG = logging.getLogger("raft_py.celery")
 _warned: set[str] = set()
 # Without a handler, Python would print all warnings even if the program has not configured logging.
 _null_handler = logging.NullHandler()

@@ -30,7 +30,7 @@ from raft_py._kv.requests import Condition, Key, Operation
 from raft_py._log import RECIPES_LOG, warn_visibly
 from raft_py._platform import now
 from raft_py._recipes import queue_requests
-from raft_py._recipes.queue_requests import DELAYED, DONE, ClaimRequests, ClaimResult
+from raft_py._recipes.queue_requests import DELAYED, DONE, ClaimRequests, ClaimResult, IdempotencyKey
 from raft_py._recipes.queue_search import delete_orphans, hints_for
 from raft_py._recipes.queue_waiting import Waiter
 from raft_py._recipes.recipe_algorithms import list_keys, retry_during_outage
@@ -208,17 +208,30 @@ class Claim:
         """Releases the job without counting the attempt."""
         await self.reservation.undo(io, REVOKE_TIMEOUT)
 
+    async def move_to_end(self, io: RecipeIo) -> None:
+        """Releases the job behind all others, with a new ID."""
+        name, old = self.queue.name, self.keys
+        number = await io.send(queue_requests.reserve_number(name))
+        new = _ItemKeys(name, f"{name}/items/{queue_requests.job_id(number)}")
+        copy = [new.item.set(self.item.value), new.attempts.set(self.attempt)]
+        is_held = [self.guard, old.item.created == self.item.created]
+        await io.send(requests.transact(is_held, [*copy, old.claim.delete(), *old.delete()], ()))
+
+    async def set_aside(self, io: RecipeIo, error: BaseException | None) -> bool:
+        """Moves the job to the failed ones. Returns False if the claim was lost."""
+        move = [self.keys.failed.set(self.item.value), self.keys.claim.delete(), *self.keys.delete()]
+        try:
+            record = [] if error is None else [self.keys.error.set(_describe(error))]
+            done = await io.send(requests.transact([self.guard], [*move, *record], ()))
+        except TooLargeError:  # A full store has no space for the reason.
+            done = await io.send(requests.transact([self.guard], move, ()))
+        self.reservation.forget()
+        return done.succeeded
+
     async def move_to_failed(self, io: RecipeIo, error: BaseException | None = None) -> None:
         """Stops the deliveries of a poison job."""
-        move = [self.keys.failed.set(self.item.value), self.keys.claim.delete(), *self.keys.delete()]
         reason = None if error is None else _describe(error)
-        try:
-            record = [] if reason is None else [self.keys.error.set(reason)]
-            is_moved = await io.send(requests.transact([self.guard], [*move, *record], ()))
-        except TooLargeError:  # A full store has no space for the reason.
-            is_moved = await io.send(requests.transact([self.guard], move, ()))
-        self.reservation.forget()
-        if is_moved:
+        if await self.set_aside(io, error):
             warn_visibly(
                 RECIPES_LOG,
                 f"{self} has reached max_attempts={self.queue.max_attempts}, and is not delivered again: "
@@ -232,19 +245,19 @@ def _describe(error: BaseException) -> str:
     return text[:_MAX_ERROR_LENGTH].encode(errors="backslashreplace").decode()
 
 
-async def put(io: RecipeIo, name: str, value: Any, delay: float) -> None:
+async def put(io: RecipeIo, name: str, value: Any, delay: float, once: IdempotencyKey | None = None) -> None:
     """Adds an item to a queue. That takes one write, or two if other producers are active."""
     text = requests.value_text(value)  # A refused value must change nothing.
     hints = hints_for(io, name)
     last = hints.last
     if last is not None and hints.is_only_producer and len(text) <= _MAX_OPTIMISTIC_LENGTH:
-        number = await io.send(queue_requests.put_after(name, last, text, delay))
+        number = await io.send(queue_requests.put_after(name, last, text, delay, once))
         is_stored = number == last + 1
     else:
         number, is_stored = await io.send(queue_requests.reserve_number(name)), False
     hints.last, hints.is_only_producer = number, last in (None, number - 1)
     if not is_stored:
-        await io.send(queue_requests.put_as(name, number, text, delay))
+        await io.send(queue_requests.put_as(name, number, text, delay, once))
 
 
 async def get(io: RecipeIo, name: str, model: type | None, deadline: Deadline) -> Any:

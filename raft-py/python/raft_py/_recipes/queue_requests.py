@@ -23,6 +23,7 @@ DONE = "done"
 """The value of a claim that a consumer of 0.5.0 keeps for a moment after its acknowledgement."""
 MAX_CANDIDATES = 14
 """Each candidate of a claim is a nested transaction, and a node allows 16 levels."""
+_PRODUCER_TTL_MS = 300_000
 
 
 def job_id(number: int) -> str:
@@ -60,20 +61,34 @@ def _body(operations: Sequence[str]) -> str:
     return f'{{"then":[{",".join(operations)}]}}'
 
 
-def _writes(queue: str, number: int, value: str, delay: float) -> str:
+class IdempotencyKey(NamedTuple):
+    """Lets a producer retry a put, even if the job was already acknowledged. The put stores `message` in
+    `NAME/producers/PRODUCER`, and does nothing if that is there. Both are hexadecimal."""
+
+    producer: str
+    """After a put with an unknown outcome, the next message needs another one."""
+    message: str
+
+
+def _writes(queue: str, number: int, value: str, delay: float, once: IdempotencyKey | None) -> str:
     job = job_id(number)
-    item = f'{{"set":{{"key":{queue}/items/{job}","value":{value}}}}}'
-    if not delay:
-        return item
-    timer = f'"key":{queue}/claims/{job}","value":"{DELAYED}","ttl_ms":{requests.milliseconds(delay)}'
-    return f'{item},{{"set":{{{timer}}}}}'
+    writes = f'{{"set":{{"key":{queue}/items/{job}","value":{value}}}}}'
+    if delay:
+        timer = f'"key":{queue}/claims/{job}","value":"{DELAYED}","ttl_ms":{requests.milliseconds(delay)}'
+        writes += f',{{"set":{{{timer}}}}}'
+    if once is None:
+        return writes
+    key = f'"key":{queue}/producers/{once.producer}"'
+    record = f'{{"set":{{{key},"value":"{once.message}","ttl_ms":{_PRODUCER_TTL_MS}}}}}'
+    return f'{{"txn":{{"if":[{{{key},"value":{{"equal":"{once.message}"}}}}],"else":[{writes},{record}]}}}}'
 
 
-def put_as(name: str, number: int, value: str, delay: float) -> Request[None]:
+def put_as(name: str, number: int, value: str, delay: float, once: IdempotencyKey | None) -> Request[None]:
     """Stores an encoded value under a reserved number."""
     queue = _open_text(name)
-    if delay:
-        return Request("POST", "/api/txn", _body([_writes(queue, number, value, delay)]), lambda _: None)
+    if delay or once:
+        body = _body([_writes(queue, number, value, delay, once)])
+        return Request("POST", "/api/txn", body, lambda _: None)
     return Request(
         "POST", "/api/set", f'{{"key":{queue}/items/{job_id(number)}","value":{value}}}', lambda _: None
     )
@@ -85,19 +100,19 @@ def reserve_number(name: str) -> Request[int]:
     return Request("POST", "/api/increment", body, lambda response: int(response["value"]))
 
 
-def put_after(name: str, last: int, value: str, delay: float) -> Request[int]:
+def put_after(name: str, last: int, value: str, delay: float, once: IdempotencyKey | None) -> Request[int]:
     """Reserves the next number, and returns it. If that follows `last`, also stores the encoded value."""
     queue = _open_text(name)
     reserve = f'{{"increment":{{"key":{queue}/last"}}}}'
     body = (
         f'{{"if":[{{"key":{queue}/last","value":{{"equal":{last}}}}}],'
-        f'"then":[{reserve},{_writes(queue, last + 1, value, delay)}],"else":[{reserve}]}}'
+        f'"then":[{reserve},{_writes(queue, last + 1, value, delay, once)}],"else":[{reserve}]}}'
     )
     return Request("POST", "/api/txn", body, lambda response: int(response["results"][0]["value"]))
 
 
 class Window(NamedTuple):
-    """Consecutive items of a queue. The last four fields are 0 if it begins at the first item."""
+    """Consecutive items of a queue. The last five fields are 0 if it begins at the first item."""
 
     jobs: list[str]
     free: list[str]
@@ -110,6 +125,8 @@ class Window(NamedTuple):
     free_from_start: int = 0
     """The same for this window and all later items."""
     last: int = 0
+    claims: int = 0
+    """The number of all claims of the queue."""
 
 
 def read_window(name: str, start: str, limit: int) -> Request[Window]:
@@ -134,7 +151,7 @@ def read_window(name: str, start: str, limit: int) -> Request[Window]:
             return Window(jobs, free, has_more, response["revision"])
         before, hidden_before, after, hidden_after = (result["count"] for result in others[:4])
         last = sum(row["value"] for row in others[4]["items"] if isinstance(row["value"], int))
-        totals = before, before - hidden_before, after - hidden_after, last
+        totals = before, before - hidden_before, after - hidden_after, last, hidden_before + hidden_after
         return Window(jobs, free, has_more, response["revision"], *totals)
 
     return Request("POST", "/api/txn", _body(operations), read)

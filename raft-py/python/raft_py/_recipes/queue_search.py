@@ -33,6 +33,8 @@ _RANGES = 16
 _MAX_WINDOWS = 8
 # Seconds between full listings: a minimum, and an addition for each claim, which bounds their share of time.
 _LISTING_INTERVAL, _LISTING_INTERVAL_PER_CLAIM = 10.0, 0.01
+# With up to this many claims, a new consumer lists them before it first reports an empty queue.
+_MAX_FIRST_LISTING = 1000
 _ORPHANS_PER_REQUEST = 500
 
 
@@ -74,11 +76,13 @@ async def find_free(io: RecipeIo, name: str, deadline: Deadline) -> tuple[list[s
     start, limit = hints.start, min(_WINDOW, hints.hidden + hints.candidates + 1)
     for _ in range(_MAX_WINDOWS):
         window = await io.send(queue_requests.read_window(name, start, limit), deadline.limit())
-        if window.free_before < 0 or (start and now() >= hints.list_at):
+        list_at = hints.list_at + _LISTING_INTERVAL_PER_CLAIM * window.claims
+        if window.free_before < 0 or (start and now() >= list_at):
             break
         if window.free_before == 0:
             if window.free or not window.has_more or (start and window.free_from_start <= 0):
-                if start and not window.free and (window.free_from_start < 0 or not hints.has_listed):
+                should_list = not hints.has_listed and window.claims <= _MAX_FIRST_LISTING
+                if start and not window.free and (window.free_from_start < 0 or should_list):
                     break
                 _remember(hints, start, window)
                 return window.free, window.revision
@@ -128,7 +132,7 @@ async def _list_all(io: RecipeIo, name: str, hints: Hints, deadline: Deadline) -
     await delete_orphans(io, f"{name}/claims/", f"{name}/items/", orphans, deadline)
     _remember(hints, "", Window(jobs, free, False, revision))
     hints.has_listed = True
-    hints.list_at = now() + _LISTING_INTERVAL + _LISTING_INTERVAL_PER_CLAIM * len(claims)
+    hints.list_at = now() + _LISTING_INTERVAL
     return free, revision
 
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import logging
 import math
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import cached_property
@@ -18,14 +17,17 @@ from celery.result import GroupResult, allow_join_result, result_from_tuple
 from kombu.utils.encoding import bytes_to_str
 
 from raft_py._adapters.celery.chords import Chord, Header
-from raft_py._adapters.celery.namespace import Namespace, explaining_size, without_token
+from raft_py._adapters.celery.namespace import Namespace, explaining_size
+from raft_py._adapters.celery.tokens import without_token
 from raft_py._errors import OUTAGE_ERRORS, RETRY_DELAY, CompactedError, TooLargeError
 from raft_py._kv import requests
 from raft_py._kv.recipe_io import Deadline
 from raft_py._kv.requests import MAX_TTL, Key
+from raft_py._log import CELERY_LOG
 
-_LOG = logging.getLogger("raft_py.celery")
 _KEYS_PER_REQUEST = 256
+# Polling more results would cost more than watching those of the whole application.
+_MAX_POLLED = 1000
 Meta = dict[str, Any]
 
 
@@ -102,7 +104,8 @@ class RaftBackend(KeyValueStoreBackend):
         """Yields the results of tasks as they become ready."""
         pending = {self._key(self.get_key_for_task(task_id)): task_id for task_id in task_ids}
         deadline, interval, iterations = Deadline(timeout), max(interval or 0.5, RETRY_DELAY), 0
-        for update in self._updates(pending, lambda: max(min(interval, deadline.left()), 0.001)):
+        may_poll = on_message is None  # Polls miss intermediate states.
+        for update in self._updates(pending, lambda: max(min(interval, deadline.left()), 0.001), may_poll):
             if update is not None:
                 key, meta = update[0], self.decode_result(update[1])
                 if on_message is not None:
@@ -121,7 +124,7 @@ class RaftBackend(KeyValueStoreBackend):
                 on_interval()
 
     def _updates(
-        self, pending: dict[str, str], wait: Callable[[], float]
+        self, pending: dict[str, str], wait: Callable[[], float], may_poll: bool
     ) -> Iterator[tuple[str, Any] | None]:
         """Yields the values of keys and then their changes, through outages, while the caller leaves them in
         `pending`. Yields None after each period of `wait()` seconds."""
@@ -131,10 +134,21 @@ class RaftBackend(KeyValueStoreBackend):
                 yield from ((key, value) for key, value in zip(keys, values) if value is not None)
                 if pending:
                     yield None
-                    yield from self._changes(pending, revision, wait)
+                    is_polled = may_poll and 1 < len(pending) <= _MAX_POLLED
+                    yield from (self._until_poll if is_polled else self._changes)(pending, revision, wait)
             except (CompactedError, *OUTAGE_ERRORS):  # noqa: PERF203
                 yield None
                 self._keys.io.sleep(wait())
+
+    def _until_poll(
+        self, pending: dict[str, str], since: int, wait: Callable[[], float]
+    ) -> Iterator[tuple[str, Any] | None]:
+        """Watches the last task for one period, or until it is ready. A group cannot be complete earlier."""
+        last, period = next(reversed(pending)), Deadline(wait())
+        with self._keys.store.watch(key=last, since=since) as watch:
+            while last in pending and (left := period.left()):
+                if (change := watch.next(left)) and not change.deleted:
+                    yield last, change.value
 
     def _changes(
         self, pending: dict[str, str], since: int, wait: Callable[[], float]
@@ -181,7 +195,7 @@ class RaftBackend(KeyValueStoreBackend):
             with _as_chord_error("Callback error"):
                 callback.delay(results)
         except ChordError as error:
-            _LOG.exception("Chord %r raised: %r", request.group, error)
+            CELERY_LOG.exception("Chord %r raised: %r", request.group, error)
             self.chord_error_from_stack(callback, error)
         chord.delete()
 

@@ -5,50 +5,39 @@ from __future__ import annotations
 import contextlib
 import socket
 import threading
-import time
 from collections import deque
 from collections.abc import Callable
-from datetime import datetime
 from typing import Any, NamedTuple
 
-from kombu.utils.json import loads
+from celery.worker import state
 
+from raft_py._adapters.celery import delays
 from raft_py._adapters.celery.namespace import Namespace
 from raft_py._adapters.celery.routing import Subscription
 from raft_py._adapters.celery.settlement import Settler
 from raft_py._coroutines import run_blocking
 from raft_py._errors import OUTAGE_ERRORS, CompactedError, QueueEmptyError, TooLargeError
 from raft_py._kv.recipe_io import BlockingIo, Deadline
-from raft_py._kv.requests import MAX_TTL
+from raft_py._log import CELERY_LOG, warn_visibly
 from raft_py._recipes.queue_algorithms import Claim, QueueSettings, claim_as
 from raft_py._recipes.queue_waiting import Waiter
 
-# A worker holds a task for at most this many seconds before its ETA.
-_MAX_HOLD = 120.0
+MALFORMED_ERRORS = (AttributeError, LookupError, TypeError, ValueError, ArithmeticError, RecursionError)
+"""What kombu and Celery raise for a message with an unexpected structure."""
 # Seconds after which an idle consumer leaves the wait queue, and so stops renewing its lease.
 _IDLE_TIMEOUT = 60.0
 # Seconds between a subscriber's checks of its lease and of its cancellation.
 _CHECK_INTERVAL = 1.0
 
 
-def delay_of(message: dict[str, Any]) -> float:
-    """Returns how long the store should hide a message. That is half of the time until its ETA, because an
-    outage extends a delay. A consumer then hides it again, until the worker can wait for the rest."""
-    try:
-        left = datetime.fromisoformat(message["headers"]["eta"]).timestamp() - time.time()
-    except (KeyError, TypeError, ValueError, OverflowError):
-        return 0
-    return min(left / 2, MAX_TTL) if left > _MAX_HOLD else 0
-
-
 class Delivery(NamedTuple):
-    """A message that a consumer has received."""
+    """A message that was received."""
 
-    consumer: Consumer
-    message: dict[str, Any]
+    message: Any
     claim: Claim | None = None
     revision: int = 0
     """Its position in a subscription."""
+    is_revoked: bool = False
 
 
 class Mailbox:
@@ -56,7 +45,7 @@ class Mailbox:
 
     def __init__(self) -> None:
         self._changed = threading.Condition()
-        self._items: deque[Delivery | Exception] = deque()
+        self._items: deque[tuple[Consumer, Delivery | Exception]] = deque()
         self._sockets: tuple[socket.socket, socket.socket] | None = None
         self._is_readable = False
 
@@ -80,28 +69,29 @@ class Mailbox:
         with self._changed:
             if not consumer.is_active:
                 return False
-            self._items.append(item)
+            self._items.append((consumer, item))
             self._update_socket()
             self._changed.notify()
             return True
 
-    def get(self, timeout: float | None) -> Delivery | None:
-        """Returns the next delivery, or raises a consumer's error."""
+    def deliver_next(self, timeout: float | None) -> bool:
+        """Makes the next delivery, or raises a consumer's error. Returns False if there is none in time."""
         with self._changed:
             if not self._changed.wait_for(lambda: self._items, timeout):
-                return None
-            item = self._items.popleft()
+                return False
+            consumer, item = self._items.popleft()
             self._update_socket()
         if isinstance(item, Exception):
             raise item
-        return item
+        consumer.deliver(item)
+        return True
 
     def cancel(self, consumer: Consumer) -> list[Delivery]:
         """Cancels a consumer, and takes back its deliveries."""
         with self._changed:
             consumer.is_active = False
-            own = [it for it in self._items if isinstance(it, Delivery) and it.consumer is consumer]
-            self._items = deque(it for it in self._items if getattr(it, "consumer", None) is not consumer)
+            own = [item for owner, item in self._items if owner is consumer and isinstance(item, Delivery)]
+            self._items = deque(it for it in self._items if it[0] is not consumer)
             self._update_socket()
             return own
 
@@ -170,44 +160,69 @@ class _PrefetchWaiter(Waiter):
             self._prefetch.release()
 
 
-def receive(
-    io: BlockingIo, queue: QueueSettings, prefetch: Prefetch, settler: Settler, deadline: Deadline
-) -> tuple[dict[str, Any], Claim]:
-    """Claims a message that is due, and counts it in `prefetch`."""
-    while True:
-        waiter = _PrefetchWaiter(io, queue.name, deadline, prefetch)
+class Receiver(NamedTuple):
+    """Claims and decodes the messages of a channel."""
+
+    keys: Namespace
+    prefetch: Prefetch
+    settler: Settler
+    decode: Callable[[Any], Any]
+
+    def receive(self, io: BlockingIo, queue: QueueSettings, deadline: Deadline) -> Delivery:
+        """Claims a message that is due or revoked, and counts it in `prefetch`."""
+        while True:
+            waiter, delivery = _PrefetchWaiter(io, queue.name, deadline, self.prefetch), None
+            try:
+                if delivery := self._examine(run_blocking(claim_as(waiter, io, queue, deadline))):
+                    return delivery
+            finally:
+                if delivery is None:
+                    waiter.release()
+
+    def _examine(self, claim: Claim) -> Delivery | None:
         try:
-            claim = run_blocking(claim_as(waiter, io, queue, deadline))
+            message = self.decode(claim.item.value)
+            message.delivery_info["redelivered"] = claim.attempt > 1
+        except MALFORMED_ERRORS as error:
+            self.settler.set_aside(claim, error)
+            return None
+        try:
+            # An earlier revocation may have been for another task with this ID.
+            is_revoked = delays.is_revoked(self.keys, message.headers, after=claim.item.created)
         except BaseException:
-            waiter.release()
+            self.settler.unclaim(claim)
             raise
-        message = loads(claim.item.value)
-        if not (delay := delay_of(message)):
-            message["properties"]["delivery_info"]["redelivered"] = claim.attempt > 1
-            return message, claim
-        waiter.release()
-        settler.postpone(claim, delay)
+        delay = delays.delay_of(message.headers)
+        if not delay or is_revoked or str(message.headers.get("id")) in state.revoked:
+            return Delivery(message, claim, is_revoked=is_revoked)
+        self.settler.postpone(claim, delay)
+        return None
+
+    def unclaim(self, claim: Claim | None) -> None:
+        """Returns a message that was counted, but not processed."""
+        if claim is not None:
+            self.settler.unclaim(claim)
+            self.prefetch.release()
 
 
 class Consumer:
     """A thread that receives the messages of one queue, through any outage."""
 
-    def __init__(self, keys: Namespace, mailbox: Mailbox, deliver: Callable[[Delivery], None]) -> None:
-        self._keys, self._mailbox, self.is_active = keys, mailbox, True
-        self._io = BlockingIo(keys.store, lambda: self.is_active)
+    def __init__(self, receiver: Receiver, mailbox: Mailbox, deliver: Callable[[Delivery], None]) -> None:
+        self._receiver, self._mailbox, self.is_active = receiver, mailbox, True
+        self._io = BlockingIo(receiver.keys.store, lambda: self.is_active)
         self.deliver = deliver
         """The connection's thread calls this."""
 
-    def consume_queue(self, queue: QueueSettings, prefetch: Prefetch, settler: Settler) -> None:
+    def consume_queue(self, queue: QueueSettings) -> None:
         """Starts to claim messages."""
 
         def step() -> None:
-            if prefetch.wait(_CHECK_INTERVAL) and self.is_active:
+            if self._receiver.prefetch.wait(_CHECK_INTERVAL) and self.is_active:
                 with contextlib.suppress(QueueEmptyError):
-                    message, claim = receive(self._io, queue, prefetch, settler, Deadline(_IDLE_TIMEOUT))
-                    if not self._mailbox.put(self, Delivery(self, message, claim)):
-                        prefetch.release()
-                        settler.unclaim(claim)
+                    delivery = self._receiver.receive(self._io, queue, Deadline(_IDLE_TIMEOUT))
+                    if not self._mailbox.put(self, delivery):
+                        self._receiver.unclaim(delivery.claim)
 
         self._start(step)
 
@@ -219,17 +234,23 @@ class Consumer:
             nonlocal since
             run_blocking(subscription.register())
             try:
-                with self._keys.store.watch(key=subscription.inbox, since=since) as watch:
+                with self._receiver.keys.store.watch(key=subscription.inbox, since=since) as watch:
                     while self.is_active:
                         change, since = watch.next(_CHECK_INTERVAL), watch.revision
                         if change is None:
                             run_blocking(subscription.register())
                         elif not change.deleted:
-                            self._mailbox.put(self, Delivery(self, loads(change.value), None, since))
+                            self._forward(change.key, change.value, since)
             except CompactedError:
                 since = None
 
         self._start(step)
+
+    def _forward(self, inbox: str, value: Any, revision: int) -> None:
+        try:
+            self._mailbox.put(self, Delivery(self._receiver.decode(value), None, revision))
+        except MALFORMED_ERRORS as error:
+            warn_visibly(CELERY_LOG, f"a malformed message in {inbox} is ignored: {error!r}")
 
     def _start(self, step: Callable[[], None]) -> None:
         def run() -> None:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import re
+import math
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextlib import contextmanager
 from functools import partial
@@ -12,6 +12,7 @@ from urllib.parse import quote
 from celery._state import get_current_worker_task
 from celery.utils.imports import cwd_in_path
 
+from raft_py._adapters.celery.tokens import warn_of_token_as_user
 from raft_py._adapters.connection import Connection, checked_prefix, location_in
 from raft_py._coroutines import Mode, run_blocking
 from raft_py._errors import ConfigError, TooLargeError
@@ -30,12 +31,7 @@ class Namespace:
     def __init__(self, url: str, options: Mapping[str, Any]) -> None:
         self._prefix = checked_prefix(options.get("global_keyprefix") or "celery/")
         location = location_in(url)
-        # A client would send it as a token, which a cluster without tokens ignores.
-        if re.search(r"(^|,)\s*:.*@", location):
-            raise ConfigError(
-                "the raft:// URL has a password, but a cluster has no passwords: remove it. If the cluster "
-                "requires an access token, set RAFT_TOKEN, or write raft://TOKEN@HOST:PORT"
-            )
+        warn_of_token_as_user(url)
         try:
             self.connection = Connection(location, Mode.BLOCKING)
         except ConfigError:
@@ -55,18 +51,13 @@ class Namespace:
         deadline = Deadline(None if task is not None and not task.request.is_eager else 0)
         return run_blocking(retry_during_outage(self.io, deadline, attempt))
 
-    def send(self, request: Request[T]) -> T:
+    def send(self, request: Request[T], max_timeout: float = math.inf) -> T:
         """Sends a request, as `run` does."""
-        return self.run(partial(self.io.send, request))
+        return self.run(partial(self.io.send, request, max_timeout))
 
-    def items(self, prefix: str) -> list[KeyValue]:
+    def items(self, prefix: str, max_timeout: float = math.inf) -> list[KeyValue]:
         """Lists keys, as `run` does."""
-        return self.run(partial(list_keys, self.io, prefix, True))[0]
-
-
-def without_token(url: str, mask: str = "**") -> str:
-    """Hides the tokens in the endpoints of a URL."""
-    return re.sub(r"((?:\w+://)*)[^,]+@", lambda found: f"{found[1]}{mask}@", url)
+        return self.run(partial(list_keys, self.io, prefix, True, max_timeout))[0]
 
 
 @contextmanager

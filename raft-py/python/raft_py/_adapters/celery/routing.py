@@ -14,12 +14,13 @@ from typing import NamedTuple
 
 from raft_py._adapters.celery.namespace import Namespace
 from raft_py._coroutines import run_blocking
-from raft_py._errors import BadRequestError, LeaseNotFoundError
+from raft_py._errors import OUTAGE_ERRORS, BadRequestError, LeaseNotFoundError
 from raft_py._kv import requests
 from raft_py._kv.lease import ManagedLease
 from raft_py._kv.recipe_io import REVOKE_TIMEOUT, Deadline
 from raft_py._kv.requests import Key, first_match
 from raft_py._recipes import queue_algorithms, queue_requests
+from raft_py._recipes.queue_requests import IdempotencyKey
 from raft_py._recipes.queue_search import find_free
 
 _SUBSCRIPTION_TTL = 60.0
@@ -86,22 +87,42 @@ class Subscription:
         run_blocking(self._keys.io.end(self._lease, REVOKE_TIMEOUT))
 
 
-def publish(keys: Namespace, exchange: str, routing_key: str, message: str, delay: float) -> None:
-    """Sends a message to the matching queues. Without an exchange, the routing key names the queue."""
-    queues, inboxes = set() if exchange else {routing_key}, {}
-    for item in keys.items(keys.key("bindings", exchange, "")) if exchange else ():
-        if not (binding := Binding(*item.value)).matches(routing_key):
-            continue
-        if binding.inbox:
-            delivery = Key(binding.inbox).set(message, lease=item.lease)
-            inboxes[binding.inbox] = first_match([([Key(item.key).lease == item.lease], [delivery])])
-        else:
-            queues.add(binding.queue)
-    for queue in queues:
-        keys.run(partial(queue_algorithms.put, keys.io, keys.key("queues", queue), message, delay))
-    deliveries, count = list(inboxes.values()), max(1, _BYTES_PER_REQUEST // len(message))
-    for first in range(0, len(deliveries), count):
-        keys.send(requests.transact((), deliveries[first : first + count], ()))
+class Publisher:
+    """Sends the messages of a channel. A queue gets each once, however often it is retried."""
+
+    def __init__(self, keys: Namespace) -> None:
+        self._keys, self._id = keys, os.urandom(12).hex()
+
+    def next_key(self) -> IdempotencyKey:
+        """Returns the key for all attempts of a new message."""
+        return IdempotencyKey(self._id, os.urandom(12).hex())
+
+    def publish(
+        self, exchange: str, routing_key: str, message: str, delay: float, once: IdempotencyKey, limit: float
+    ) -> None:
+        """Sends a message to the matching queues. Without an exchange, the routing key names the queue.
+        `limit` caps the timeouts for reaching subscriptions."""
+        keys, queues, inboxes = self._keys, set() if exchange else {routing_key}, {}
+        for item in keys.items(keys.key("bindings", exchange, ""), limit) if exchange else ():
+            if not (binding := Binding(*item.value)).matches(routing_key):
+                continue
+            if binding.inbox:
+                delivery = Key(binding.inbox).set(message, lease=item.lease)
+                inboxes[binding.inbox] = first_match([([Key(item.key).lease == item.lease], [delivery])])
+            else:
+                queues.add(binding.queue)
+        for queue in queues:
+            keys.run(partial(self._put, keys.key("queues", queue), message, delay, once))
+        deliveries, count = list(inboxes.values()), max(1, _BYTES_PER_REQUEST // len(message))
+        for first in range(0, len(deliveries), count):
+            keys.send(requests.transact((), deliveries[first : first + count], ()), limit)
+
+    async def _put(self, queue: str, message: str, delay: float, once: IdempotencyKey) -> None:
+        try:
+            await queue_algorithms.put(self._keys.io, queue, message, delay, once)
+        except OUTAGE_ERRORS:
+            self._id = os.urandom(12).hex()  # This write may still arrive after the next message.
+            raise
 
 
 def bindings_of(keys: Namespace, exchange: str) -> list[Binding]:

@@ -2,27 +2,41 @@
 
 from __future__ import annotations
 
-import logging
+import contextlib
 import threading
+from collections.abc import Awaitable, Callable
 from functools import partial
+from typing import NamedTuple
 
 from raft_py._adapters.celery.namespace import Namespace
 from raft_py._coroutines import run_blocking
-from raft_py._errors import RaftError
+from raft_py._errors import RaftError, TooLargeError
 from raft_py._kv import requests
 from raft_py._kv.recipe_io import Deadline
 from raft_py._kv.requests import Condition, Operation, first_match
-from raft_py._log import warn_visibly
+from raft_py._log import CELERY_LOG, warn_visibly
 from raft_py._recipes.queue_algorithms import Claim
 from raft_py._recipes.queue_requests import DELAYED
 from raft_py._recipes.recipe_algorithms import retry_during_outage
 
-_LOG = logging.getLogger("raft_py.celery")
 _CLAIMS_PER_REQUEST = 100
 # Seconds for which the thread waits for more work.
 _LINGER = 5.0
 # Seconds of outage after which it gives up. The claims then expire.
 _MAX_OUTAGE = 3600.0
+# Seconds after which a pending write is overdue.
+_OVERDUE = 0.25
+# Seconds for which a malformed message is hidden, if the store is too full to move it.
+_MALFORMED_DELAY = 60.0
+_Move = Callable[[], Awaitable[object]]
+
+
+class _Settlement(NamedTuple):
+    claim: Claim
+    operation: Operation
+    move: _Move | None
+    """Ends the claim instead, unless the store is full. It sends the message, so it is not batched."""
+    due: Deadline
 
 
 class Settler:
@@ -30,7 +44,7 @@ class Settler:
 
     def __init__(self, keys: Namespace) -> None:
         self._io, self._changed = keys.io, threading.Condition()
-        self._pending: list[tuple[Claim, Operation]] = []
+        self._pending: list[_Settlement] = []
         self._has_thread = False
 
     def acknowledge(self, claim: Claim) -> None:
@@ -39,9 +53,17 @@ class Settler:
         exists = claim.keys.item.created == claim.item.created
         self._add(claim, [([exists], deletes), ([claim.guard], deletes)])
 
-    def requeue(self, claim: Claim) -> None:
+    def requeue(self, claim: Claim, *, at_end: bool = False) -> None:
         """Lets a message be redelivered."""
-        self._add(claim, [([claim.guard], [claim.keys.claim.delete()])])
+        move = partial(claim.move_to_end, self._io) if at_end else None
+        self._add(claim, [([claim.guard], [claim.keys.claim.delete()])], move)
+
+    def set_aside(self, claim: Claim, error: Exception) -> None:
+        """Stops the deliveries of a malformed message."""
+        target = f"{claim.queue.name}/failed/{claim.keys.id}"
+        warn_visibly(CELERY_LOG, f"a malformed message moves to {target}. Inspect and delete it: {error!r}")
+        hide = claim.keys.claim.set(DELAYED, ttl=_MALFORMED_DELAY)
+        self._add(claim, [([claim.guard], [hide])], partial(claim.set_aside, self._io, error))
 
     def unclaim(self, claim: Claim) -> None:
         """Returns a message that was not delivered."""
@@ -56,9 +78,16 @@ class Settler:
         with self._changed:
             self._changed.wait_for(lambda: not self._pending, self._io.backend.timeout)
 
-    def _add(self, claim: Claim, branches: list[tuple[list[Condition], list[Operation]]]) -> None:
+    def wait_while_overdue(self, timeout: float) -> None:
+        """Waits only if the cluster is slow to respond."""
         with self._changed:
-            self._pending.append((claim, first_match(branches)))
+            self._changed.wait_for(lambda: not self._pending or self._pending[0].due.left(), timeout)
+
+    def _add(
+        self, claim: Claim, branches: list[tuple[list[Condition], list[Operation]]], move: _Move | None = None
+    ) -> None:
+        with self._changed:
+            self._pending.append(_Settlement(claim, first_match(branches), move, Deadline(_OVERDUE)))
             self._changed.notify_all()
             if not self._has_thread:
                 threading.Thread(target=self._run, name="raft-settler", daemon=True).start()
@@ -66,18 +95,23 @@ class Settler:
 
     def _run(self) -> None:
         while batch := self._next_batch():
-            send = partial(self._io.send, requests.transact((), [operation for _, operation in batch], ()))
             try:
-                run_blocking(retry_during_outage(self._io, Deadline(_MAX_OUTAGE), send))
+                run_blocking(retry_during_outage(self._io, Deadline(_MAX_OUTAGE), partial(self._send, batch)))
             except RaftError as error:
-                warn_visibly(_LOG, f"{len(batch)} messages may be delivered again, because of: {error}")
-            for claim, _ in batch:
-                claim.reservation.forget()
+                warn_visibly(CELERY_LOG, f"{len(batch)} messages may be delivered again, because of: {error}")
+            for settlement in batch:
+                settlement.claim.reservation.forget()
             with self._changed:
                 del self._pending[: len(batch)]
                 self._changed.notify_all()
 
-    def _next_batch(self) -> list[tuple[Claim, Operation]]:
+    async def _send(self, batch: list[_Settlement]) -> None:
+        for move in (it.move for it in batch if it.move):
+            with contextlib.suppress(TooLargeError):
+                await move()
+        await self._io.send(requests.transact((), [it.operation for it in batch], ()))
+
+    def _next_batch(self) -> list[_Settlement]:
         with self._changed:
             self._has_thread = bool(self._changed.wait_for(lambda: self._pending, _LINGER))
             return self._pending[:_CLAIMS_PER_REQUEST]

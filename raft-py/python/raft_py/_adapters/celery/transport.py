@@ -3,24 +3,31 @@
 from __future__ import annotations
 
 import contextlib
+import math
 import os
 import socket
 from collections.abc import Callable
 from typing import Any
 
+from celery.worker import state
 from kombu.transport import virtual
-from kombu.utils.json import dumps
+from kombu.utils.json import dumps, loads
 
 from raft_py import _native
-from raft_py._adapters.celery import routing
-from raft_py._adapters.celery.consumers import Consumer, Delivery, Mailbox, Prefetch, delay_of, receive
-from raft_py._adapters.celery.namespace import Namespace, explaining_size, without_token
+from raft_py._adapters.celery import delays, routing
+from raft_py._adapters.celery.consumers import Consumer, Delivery, Mailbox, Prefetch, Receiver
+from raft_py._adapters.celery.namespace import Namespace, explaining_size
 from raft_py._adapters.celery.routing import Binding, Subscription
 from raft_py._adapters.celery.settlement import Settler
+from raft_py._adapters.celery.tokens import take_url, without_token
 from raft_py._errors import OUTAGE_ERRORS, NotRunningError, QueueEmptyError, TooLargeError
 from raft_py._kv import requests
 from raft_py._kv.recipe_io import Deadline
 from raft_py._recipes.queue_algorithms import Claim, QueueSettings
+from raft_py._recipes.queue_requests import IdempotencyKey
+
+# A worker would retry these events until an outage ends, and ignore SIGTERM meanwhile. So they are dropped.
+_HEARTBEATS, _HEARTBEAT_TIMEOUT = ("worker.online", "worker.heartbeat", "worker.offline"), 1.0
 
 
 class Channel(virtual.Channel):
@@ -36,6 +43,8 @@ class Channel(virtual.Channel):
         requests.milliseconds(self.claim_ttl)
         self._transport, self._keys, self._settler = connection, connection.keys, connection.settler
         self._prefetch, self.client = Prefetch(), routing.QueueMonitor(self._keys)
+        self._receiver = Receiver(self._keys, self._prefetch, self._settler, self._decode)
+        self._publisher = routing.Publisher(self._keys)
         self._threads: dict[str, Consumer] = {}
         self._claims: dict[str, Claim] = {}
 
@@ -98,28 +107,64 @@ class Channel(virtual.Channel):
         self._transport.temporary_queues.discard(queue)
 
     def basic_publish(self, message: dict[str, Any], exchange: str, routing_key: str, **_: Any) -> None:
+        headers, properties = message["headers"], message["properties"]
+        if not isinstance(once := properties.get("delivery_tag"), IdempotencyKey):
+            once = self._publisher.next_key()
         self._inplace_augment_message(message, exchange, routing_key)
-        text, task = dumps(message), message["headers"].get("task")
-        with explaining_size(f"the task {task}" if task else "the message", text):
-            routing.publish(self._keys, exchange, routing_key or "", text, delay_of(message))
+        text, task = dumps(message), headers.get("task")
+        is_heartbeat = routing_key in _HEARTBEATS and "hostname" in headers and not task
+        limit = _HEARTBEAT_TIMEOUT if is_heartbeat else math.inf
+        try:
+            if (delay := delays.delay_of(headers)) and delays.is_revoked(self._keys, headers):
+                delay = 0  # A worker discards it, if it still remembers the revocation.
+            with explaining_size(f"the task {task}" if task else "the message", text):
+                self._publisher.publish(exchange, routing_key or "", text, delay, once, limit)
+        except RaftTransport.connection_errors:
+            properties["delivery_tag"] = once  # kombu retries with these properties, on another channel.
+            if not is_heartbeat:
+                raise
 
     def basic_get(self, queue: str, no_ack: bool = False, **_: Any) -> Any:
+        unlimited = self._receiver._replace(prefetch=Prefetch())
         try:
-            received = receive(self._keys.io, self._settings(queue), Prefetch(), self._settler, Deadline(0))
+            delivery = unlimited.receive(self._keys.io, self._settings(queue), Deadline(0))
         except QueueEmptyError:
             return None
         self._prefetch.acquire(must_fit=False)
-        return self._accept(*received, no_ack)
+        return self._accept(delivery, no_ack)
 
-    def _accept(self, payload: dict[str, Any], claim: Claim | None, no_ack: bool) -> Any:
+    def _decode(self, text: str) -> Any:
+        payload = loads(text)
         # The sender's tag would be the same in each delivery of a message.
-        tag = payload["properties"]["delivery_tag"] = os.urandom(16).hex()
-        message = self.Message(payload, channel=self)
-        if claim is not None:
-            self._claims[tag] = claim
+        payload["properties"]["delivery_tag"] = os.urandom(16).hex()
+        return self.Message(payload, channel=self)
+
+    def _accept(self, delivery: Delivery, no_ack: bool) -> Any:
+        message = delivery.message
+        if delivery.is_revoked:
+            state.revoked.add(message.headers["id"])
+        if delivery.claim is not None:
+            self._claims[message.delivery_tag] = delivery.claim
         if no_ack:
-            self.basic_ack(tag)
+            self.basic_ack(message.delivery_tag)
         return message
+
+    def confirm_claim(self, delivery_tag: str, acks_late: bool) -> bool:
+        """Whether a task may start. If another worker may have received it, returns it to its queue."""
+        if (claim := self._claims.get(delivery_tag)) is None:
+            return not self.closed
+        if not acks_late:  # In a partition, its acknowledgement would be lost too, and it would run twice.
+            self._settler.wait_while_overdue(claim.lease.left())
+        if is_lost := claim.lease.is_lost:
+            self._receiver.unclaim(self._claims.pop(delivery_tag, None))
+        return not is_lost
+
+    def set_aside(self, delivery_tag: str, error: Exception) -> bool:
+        """Stops the deliveries of a malformed task. Returns False if it is not claimed."""
+        if claim := self._claims.pop(delivery_tag, None):
+            self._settler.set_aside(claim, error)
+            self._prefetch.release()
+        return claim is not None
 
     def basic_consume(
         self, queue: str, no_ack: bool, callback: Callable[[Any], None], consumer_tag: str, **_: Any
@@ -129,21 +174,19 @@ class Channel(virtual.Channel):
         def deliver(delivery: Delivery) -> None:
             if subscription:
                 subscription.position = delivery.revision
-            callback(self._accept(delivery.message, delivery.claim, no_ack))
+            callback(self._accept(delivery, no_ack))
 
         self.basic_cancel(consumer_tag)
-        consumer = self._threads[consumer_tag] = Consumer(self._keys, self._transport.mailbox, deliver)
+        consumer = self._threads[consumer_tag] = Consumer(self._receiver, self._transport.mailbox, deliver)
         if subscription:
             consumer.consume_subscription(subscription)
         else:
-            consumer.consume_queue(self._settings(queue), self._prefetch, self._settler)
+            consumer.consume_queue(self._settings(queue))
 
     def basic_cancel(self, consumer_tag: str) -> None:
         if consumer := self._threads.pop(consumer_tag, None):
             for delivery in self._transport.mailbox.cancel(consumer):
-                if delivery.claim is not None:
-                    self._settler.unclaim(delivery.claim)
-                    self._prefetch.release()
+                self._receiver.unclaim(delivery.claim)
 
     def basic_qos(self, prefetch_size: int = 0, prefetch_count: int = 0, apply_global: bool = False) -> None:
         super().basic_qos(prefetch_size, prefetch_count, apply_global)
@@ -154,7 +197,10 @@ class Channel(virtual.Channel):
 
     def basic_reject(self, delivery_tag: str, requeue: bool = False) -> None:
         if claim := self._claims.pop(delivery_tag, None):
-            (self._settler.requeue if requeue else self._settler.acknowledge)(claim)
+            if requeue:  # At the front, a few tasks that always fail would block the queue.
+                self._settler.requeue(claim, at_end=True)
+            else:
+                self._settler.acknowledge(claim)
             self._prefetch.release()
             if self._transport.hub is None:
                 self._settler.flush()
@@ -185,8 +231,12 @@ class RaftTransport(virtual.Transport):
     )
     hub: Any = None
 
+    def __init__(self, client: Any, **options: Any) -> None:
+        super().__init__(client, **options)
+        self.url = take_url(client)
+
     def establish_connection(self) -> RaftTransport:
-        self.keys = keys = Namespace(self.client.hostname or "", self.client.transport_options)
+        self.keys = keys = Namespace(self.url, self.client.transport_options)
         keys.send(requests.items(keys.key("queues"), values=False, limit=1))  # This fails in an outage.
         self.process, self.mailbox, self.settler = _native.Process(), Mailbox(), Settler(keys)
         self.temporary_queues: set[str] = set()
@@ -204,17 +254,12 @@ class RaftTransport(virtual.Transport):
         self.mailbox.close()
 
     def drain_events(self, _connection: RaftTransport, timeout: float | None = None) -> None:
-        if not self._deliver_next(timeout):
+        if not self.mailbox.deliver_next(timeout):
             raise socket.timeout
-
-    def _deliver_next(self, timeout: float | None) -> bool:
-        if delivery := self.mailbox.get(timeout):
-            delivery.consumer.deliver(delivery)
-        return delivery is not None
 
     def register_with_event_loop(self, _connection: RaftTransport, hub: Any) -> None:
         self.hub = hub
-        hub.add_reader(self.mailbox.open_socket(), self._deliver_next, 0)
+        hub.add_reader(self.mailbox.open_socket(), self.mailbox.deliver_next, 0)
 
     def unregister_from_event_loop(self, _connection: RaftTransport, _hub: Any) -> None:
         hub, self.hub = self.hub, None
@@ -222,4 +267,4 @@ class RaftTransport(virtual.Transport):
             hub.remove(self.mailbox.open_socket())
 
     def as_uri(self, uri: str, include_password: bool = False, mask: str = "**") -> str:
-        return uri if include_password else without_token(uri, mask)
+        return self.url if include_password else without_token(self.url, mask)

@@ -1,0 +1,61 @@
+"""Keeps the token of a URL out of Celery's reports, and out of replies, which pass through the store."""
+
+from __future__ import annotations
+
+import functools
+import re
+from collections.abc import Callable
+from typing import Any
+
+from celery.app import utils
+
+from raft_py._log import CELERY_LOG, warn_visibly
+
+_warn_once = functools.cache(functools.partial(warn_visibly, CELERY_LOG))
+
+
+def without_token(url: str, mask: str = "**") -> str:
+    """Hides the tokens in the endpoints of a URL."""
+    return re.sub(r"((?:\w+://)*)[^,]+@", lambda found: f"{found[1]}{mask}@", url)
+
+
+def warn_of_token_as_user(url: str) -> None:
+    """Warns once about `raft://TOKEN@HOST`."""
+    if re.search(r"(://|,)[^:,]+@", url):
+        _warn_once(
+            f"the URL of {url.rpartition('@')[2]} has a token in the place of a user name, which other tools "
+            "do not mask: set RAFT_TOKEN instead, or write raft://:TOKEN@HOST:PORT",
+        )
+
+
+def take_url(connection: Any) -> str:
+    """Returns the URL of a kombu connection. `inspect stats` shows all its parameters except the password, so
+    a URL with a token moves there. Clones of the connection inherit it."""
+    url: str = connection.hostname or ""
+    if connection.alt and all(re.fullmatch(r"raft://.*:\d+/?", it) for it in connection.alt):
+        url, connection.alt, connection.cycle = ",".join(connection.alt), [], None  # The client fails over.
+    if "@" in url:
+        if without_token(str(connection.password)) == url:
+            url = connection.password
+        connection.password = url
+    connection.hostname = without_token(url)
+    return url
+
+
+def _is_url(value: object) -> bool:
+    return isinstance(value, str) and value.startswith(("raft://", "async+raft://"))
+
+
+def _sanitize_url(original: Callable[..., Any], url: Any, *arguments: Any, **options: Any) -> Any:
+    return without_token(url) if _is_url(url) else original(url, *arguments, **options)
+
+
+def _filter_settings(original: Callable[..., Any], conf: Any) -> dict[Any, Any]:
+    return {name: without_token(it) if _is_url(it) else it for name, it in original(conf).items()}
+
+
+def mask_in_reports() -> None:
+    """Extends Celery's filters, which mask only the password of a simple URL, and only in some settings."""
+    utils.filter_hidden_settings = functools.partial(_filter_settings, utils.filter_hidden_settings)
+    for name in vars(utils).keys() & {"sanitize_url", "maybe_sanitize_url"}:  # It depends on the release.
+        setattr(utils, name, functools.partial(_sanitize_url, getattr(utils, name)))

@@ -1,0 +1,104 @@
+"""Hooks in Celery's worker, for what a transport cannot tell it. They do nothing with another broker."""
+
+from __future__ import annotations
+
+import weakref
+from collections import Counter
+from collections.abc import Callable
+from functools import partial
+from typing import Any
+
+from celery import signals
+from celery.concurrency.thread import TaskPool as ThreadPool
+from celery.exceptions import TaskRevokedError
+from celery.worker import state
+from celery.worker.consumer.mingle import Mingle
+from celery.worker.control import Panel
+from kombu.utils.functional import maybe_list
+
+from raft_py._adapters.celery.consumers import MALFORMED_ERRORS
+from raft_py._adapters.celery.delays import store_revocations
+from raft_py._adapters.celery.transport import Channel, RaftTransport
+from raft_py._errors import RaftError
+from raft_py._log import CELERY_LOG
+
+_pending_releases: Counter[object] = Counter()
+
+
+def install_hooks() -> None:
+    """Applies to all workers of this process."""
+    # A starting worker then learns from the others which tasks are revoked.
+    Mingle.compatible_transports = {*Mingle.compatible_transports, RaftTransport.driver_type}
+    Panel.data["revoke"] = partial(_revoke, Panel.data["revoke"])
+    signals.task_received.connect(_check_claim_at_start)
+    signals.celeryd_after_setup.connect(_survive_malformed_tasks)
+
+
+def _revoke(original: Callable[..., Any], panel: Any, task_id: Any, *arguments: Any, **options: Any) -> Any:
+    transport = getattr(panel.consumer.connection, "transport", None)
+    if isinstance(transport, RaftTransport):
+        try:
+            store_revocations(transport.keys, maybe_list(task_id) or [])
+        except RaftError as error:
+            CELERY_LOG.warning("revoke %s again if its ETA is hours away, because of: %s", task_id, error)
+    return original(panel, task_id, *arguments, **options)
+
+
+def _check_claim_at_start(sender: Any, request: Any, **_: Any) -> None:
+    """Celery assumes that it keeps a message for as long as its connection. A connection error would not make
+    all pools drop their waiting tasks, and would disturb the running ones."""
+    if not isinstance(request.message.channel, Channel):
+        return
+    reference, methods = weakref.ref(request), type(request)  # A cycle would keep the message in memory.
+
+    def execute(*arguments: Any, **options: Any) -> Any:
+        if _may_start(reference()):
+            return methods.execute_using_pool(reference(), *arguments, **options)
+        if sender.controller.semaphore:
+            _release(sender.controller.semaphore)
+        return None
+
+    def accept(*arguments: Any, **options: Any) -> None:
+        if not _may_start(reference()):
+            raise TaskRevokedError("the worker has lost its claim")
+        methods.on_accepted(reference(), *arguments, **options)
+
+    request.execute_using_pool = execute
+    if sender.pool.is_green or isinstance(sender.pool, ThreadPool):  # Tasks also wait within these pools.
+        request.on_accepted = accept
+
+
+def _may_start(request: Any) -> bool:
+    if request.message.channel.confirm_claim(request.message.delivery_tag, request.task.acks_late):
+        return True
+    CELERY_LOG.warning("%s[%s] is redelivered, because its claim was not renewed", request.name, request.id)
+    state.task_ready(request)
+    return False
+
+
+def _release(semaphore: Any) -> None:
+    """Frees a slot of the pool. That starts the next task, which may be dropped too, so avoid recursion."""
+    _pending_releases[semaphore] += 1
+    if _pending_releases[semaphore] == 1:
+        try:
+            while _pending_releases[semaphore]:
+                semaphore.release()
+                _pending_releases[semaphore] -= 1
+        finally:
+            del _pending_releases[semaphore]
+
+
+def _survive_malformed_tasks(instance: Any, **_: Any) -> None:
+    """Celery exits at some, such as a task without an ID. Its redelivery would then stop the next worker."""
+    consumer = instance.consumer
+    create_handler = consumer.create_task_handler
+
+    def handle(handler: Callable[[Any], None], message: Any) -> None:
+        try:
+            handler(message)
+        except MALFORMED_ERRORS as error:
+            if not message.channel.set_aside(message.delivery_tag, error):
+                raise
+
+    if isinstance(consumer.conninfo.transport, RaftTransport):
+        consumer.create_task_handler = lambda: partial(handle, create_handler())
