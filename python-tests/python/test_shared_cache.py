@@ -1,4 +1,4 @@
-"""The cache behind the Django backend. `test_docs_adapters.py` tests it with Django."""
+"""The cache behind the Django and Flask backends. `test_docs_adapters.py` tests it with those frameworks."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ from collections.abc import Callable
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
+from unittest import mock
 
 import pytest
 from raft_harness import eventually
@@ -193,6 +194,61 @@ def test_one_writer_evicts_while_the_others_wait(node: RaftNode, monkeypatch: py
         return await asyncio.gather(*(cache.set_many({str(n): bytes(2000)}, None) for n in range(8)))
 
     assert (asyncio.run(main()), len(scans)) == ([[]] * 8, 1)
+
+
+@pytest.mark.parametrize("max_bytes", [pytest.param(None, marks=pytest.mark.full), 1 << 30])
+def test_a_bulk_call_is_one_write(node: RaftNode, max_bytes: int | None) -> None:
+    cache, values = Blocking(node, max_bytes), {str(n): [n] for n in range(300)}
+
+    def writes(call: Callable[..., Any], *arguments: Any) -> int:
+        with mock.patch.object(Connection, "txn", autospec=True, side_effect=Connection.txn) as txn:
+            call(*arguments)
+        return txn.call_count
+
+    assert writes(cache.set_many, values, None) <= 3  # This also creates the shards' counters.
+    assert (writes(cache.set_many, values, None), cache.get_many(list(values))) == (1, values)
+    assert (writes(cache.delete_many, values), size(node)) == (1, 0)
+
+
+@pytest.mark.full
+def test_a_bulk_write_evicts_from_each_full_shard(node: RaftNode, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(cache_shards, "_MIN_BUDGET", 20_000)
+    Blocking(node).set_many({f"unlimited {n}": bytes(1000) for n in range(100)}, None)
+    cache = Blocking(node, 60_000)
+    for batch in range(6):
+        values = {f"{batch}/{n}": bytes(1000) for n in range(20)}
+        assert (cache.set_many(values, None), cache.get_many(list(values))) == ([], values)
+        assert size(node) <= 60_000
+
+
+def test_patterns_find_and_delete_live_entries(node: RaftNode, clock: Any) -> None:
+    cache, names = Blocking(node, 1 << 30), ["a", "a\n", "a!", "a*", "a]", "ab", "aé", "b#/%"]
+    cache.set_many(dict.fromkeys(names, 1), None)
+    cache.set_many({"ax": "expired"}, LONG)
+    clock.ahead = LONG
+    for pattern, expected in {
+        "*": names,
+        "a": ["a"],
+        "a?": names[1:-1],
+        "a\\*": ["a*"],
+        "a[!b]": ["a!", "ab"],
+        "a[\\]z-b]": ["a]", "ab"],
+        "[^a]*": ["b#/%"],
+        "a[": [],
+        "a.": [],
+    }.items():
+        assert cache.names(pattern) == expected, pattern
+    long = ["a" + "é" * 500, "b" + "é" * 500]
+    cache.set_many(dict.fromkeys(long, "text"), None)
+    assert (cache.delete_matching("a*é"), cache.delete_matching("a?")) == (2, 5)
+    assert (list(cache.get_many(names + long)), cache.names("b*")) == (["a", "b#/%", long[1]], ["b#/%"])
+
+
+@pytest.mark.long
+def test_a_pattern_matches_more_entries_than_one_request_lists(node: RaftNode) -> None:
+    cache = Blocking(node)
+    cache.set_many({str(n): n for n in range(6000)}, None)
+    assert (len(cache.names("*")), cache.delete_matching("*"), node.keys()) == (6000, 6000, [])
 
 
 @pytest.mark.long

@@ -16,7 +16,9 @@ from django.contrib.sessions.backends import cache as cache_sessions
 from django.core.cache.backends.base import DEFAULT_TIMEOUT, BaseCache
 from django.core.exceptions import ImproperlyConfigured
 
-from raft_py._adapters.cache import SharedCache
+from raft_py._adapters import cache_entries, cache_patterns
+from raft_py._adapters.cache import SharedCache, checked_max_bytes
+from raft_py._adapters.cache_lock import CacheLock
 from raft_py._adapters.connection import Connection, checked_prefix
 from raft_py._adapters.fail_fast import UNAVAILABLE_ERRORS
 from raft_py._coroutines import Mode, run_blocking
@@ -33,8 +35,8 @@ def _is_session(key: Any) -> bool:
 
 
 class RaftCache(BaseCache):
-    """The backend. `LOCATION` is the import path of a node or client, or endpoints. `OPTIONS` may have
-    `PREFIX`, `MAX_BYTES` and `IGNORE_EXCEPTIONS`."""
+    """The backend. `LOCATION` is a `raft://` URL, the import path of a node or client, or endpoints.
+    `OPTIONS` may have `PREFIX`, `MAX_BYTES` and `IGNORE_EXCEPTIONS`."""
 
     def __init__(self, location: object, params: dict[str, Any]) -> None:
         super().__init__(params)
@@ -46,10 +48,9 @@ class RaftCache(BaseCache):
                 f"RaftCache has no option {', '.join(options)}: its OPTIONS are PREFIX, MAX_BYTES and "
                 "IGNORE_EXCEPTIONS"
             )
-        if max_bytes is not None and (type(max_bytes) is not int or max_bytes < 1):
-            raise ImproperlyConfigured(f"MAX_BYTES is {max_bytes!r}: it must be a positive integer, or None")
         try:
-            self._location, self._prefix, self._max_bytes = location, checked_prefix(prefix), max_bytes
+            self._location, self._prefix = location, checked_prefix(prefix)
+            self._max_bytes = checked_max_bytes("MAX_BYTES", max_bytes)
         except ConfigError as error:
             raise ImproperlyConfigured(str(error)) from None
         # Django's system checks create every backend. Importing the location then would start a node.
@@ -194,6 +195,45 @@ class RaftCache(BaseCache):
 
     async def aclear(self) -> None:
         await self._call(Mode.ASYNC, SharedCache.clear, None, False)
+
+    def _pattern(self, pattern: str, version: int | None, prefix: str | None = None) -> str:
+        prefix = cache_patterns.literal(str(self.key_prefix if prefix is None else prefix))
+        return str(self.key_func(pattern, prefix, self.version if version is None else version))
+
+    def keys(self, search: str, version: int | None = None) -> list[str]:
+        """Returns the keys that match a glob pattern, as in django-redis."""
+        pattern = self._pattern(search, version)
+        names = run_blocking(self._call(Mode.BLOCKING, lambda cache: cache.names(pattern), [], False))
+        before, _, after = self.make_key("\0", version).partition("\0")
+        return [name.removeprefix(before).removesuffix(after) for name in names]
+
+    def delete_pattern(
+        self,
+        pattern: str,
+        version: int | None = None,
+        prefix: str | None = None,
+        *,
+        itersize: int | None = None,  # noqa: ARG002
+    ) -> int:
+        """Deletes the keys that match a glob pattern, as in django-redis. Returns their number."""
+        delete = partial(SharedCache.delete_matching, pattern=self._pattern(pattern, version, prefix))
+        return int(run_blocking(self._call(Mode.BLOCKING, delete, 0, False)))
+
+    def lock(
+        self,
+        key: Any,
+        version: int | None = None,
+        timeout: float | None = None,
+        sleep: float = 0.1,
+        blocking: bool = True,
+        blocking_timeout: float | None = None,
+        *,
+        thread_local: bool = True,
+    ) -> CacheLock:
+        """Returns a lock, as in django-redis. `IGNORE_EXCEPTIONS` does not apply to it."""
+        store, name = Connection(self._location, Mode.BLOCKING), self._name(key, version)
+        stored_at = cache_entries.key_of(self._prefix, name)
+        return CacheLock(store, stored_at, name, timeout, sleep, blocking, blocking_timeout, thread_local)
 
 
 class SessionStore(cache_sessions.SessionStore):

@@ -5,20 +5,32 @@ from __future__ import annotations
 import contextlib
 import logging
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from itertools import chain
 from typing import Any
 
-from raft_py._adapters import cache_entries
+from raft_py._adapters import cache_entries, cache_patterns
 from raft_py._adapters.cache_entries import NUMBER_SUFFIX, Entry, Expiry, content_of, decode, encode, live
-from raft_py._adapters.cache_shards import Shard
+from raft_py._adapters.cache_shards import Shard, make_space_in
 from raft_py._adapters.connection import Connection
-from raft_py._errors import ConflictError, TooLargeError
+from raft_py._errors import ConfigError, ConflictError, TooLargeError
 from raft_py._kv.requests import Condition, Key, Operation, first_match
 from raft_py._log import warn_visibly
 
 _LOG = logging.getLogger("raft_py.cache")
-_ENTRIES_PER_REQUEST = 128
+_ENTRIES_PER_READ = 128
+_CONDITIONS_PER_REQUEST = 1024
+# This fits into a request with the nodes' default settings. A write that they refuse is split further.
+_BYTES_PER_WRITE = 1 << 20
 # How often a write makes space, if others use that space first.
 _MAX_EVICTIONS = 8
+_Branch = tuple[list[Condition], list[Operation]]
+
+
+def checked_max_bytes(option: str, max_bytes: object) -> int | None:
+    """Checks the size limit of a cache."""
+    if max_bytes is None or (type(max_bytes) is int and max_bytes > 0):
+        return max_bytes
+    raise ConfigError(f"{option} is {max_bytes!r}: it must be a positive integer, or None")
 
 
 class SharedCache:
@@ -41,6 +53,10 @@ class SharedCache:
             (content,) = await self._read([key])
         return default if content is None else decode(content)
 
+    async def has(self, name: str) -> bool:
+        """Whether an entry exists."""
+        return bool(await self._store.txn([live(self._key(name))], []))
+
     async def get_many(self, names: Sequence[str]) -> dict[str, Any]:
         """Returns the values of those entries that exist."""
         contents = zip(names, await self._read([self._key(name) for name in names]))
@@ -55,15 +71,19 @@ class SharedCache:
     async def _read_keys(self, keys: Sequence[str]) -> list[Any]:
         """Reads both keys of each entry. The number comes first, because the other key's value may use up
         the response's limit."""
-        if len(keys) <= _ENTRIES_PER_REQUEST:
-            reads = [Key(key + suffix).get() for key in keys for suffix in (NUMBER_SUFFIX, "")]
+        reads = [[Key(key + NUMBER_SUFFIX).get(), Key(key).get()] for key in keys]
+        return await self._transact(reads, _ENTRIES_PER_READ)
+
+    async def _transact(self, steps: Sequence[list[Operation]], limit: int) -> list[Any]:
+        """Runs at most `limit` steps per transaction, or fewer if they are too large. Returns all results."""
+        if len(steps) <= limit:
             try:
-                return (await self._store.txn([], reads)).results if reads else []
+                return (await self._store.txn([], chain.from_iterable(steps))).results if steps else []
             except TooLargeError:
-                if len(keys) == 1:
+                if len(steps) == 1:
                     raise
-        middle = len(keys) // 2
-        return await self._read_keys(keys[:middle]) + await self._read_keys(keys[middle:])
+        middle = len(steps) // 2
+        return await self._transact(steps[:middle], limit) + await self._transact(steps[middle:], limit)
 
     async def set_or_raise(self, name: str, value: Any, timeout: float | None) -> None:
         """Sets an entry.
@@ -77,16 +97,11 @@ class SharedCache:
         """Sets entries. Returns the names of those that did not fit, which are now misses."""
         expiry = Expiry.after(timeout)
         names = {self._key(name): name for name in values}
-        by_shard: dict[Shard | None, list[Entry]] = {}
-        for key, name in names.items():
-            by_shard.setdefault(self._shard(key), []).append(Entry(key, encode(values[name]), expiry))
-        failed = []
-        for entries in by_shard.values():
-            failed += await self._set(entries)
-        return [names[key] for key in failed]
+        entries = [Entry(key, encode(values[name]), expiry) for key, name in names.items()]
+        return [names[key] for key in await self._set(entries)] if entries else []
 
     async def _set(self, entries: Sequence[Entry]) -> list[str]:
-        if len(entries) <= _ENTRIES_PER_REQUEST:
+        if len(entries) == 1 or sum(entry.size for entry in entries) <= _BYTES_PER_WRITE:
             try:
                 await self._write(entries)
             except TooLargeError as error:
@@ -115,32 +130,41 @@ class SharedCache:
             return False
 
     async def _write(self, entries: Sequence[Entry], unless: Sequence[Condition] = ()) -> bool:
-        """Writes entries of one shard in one transaction, unless one of the conditions holds. Returns whether
-        it did.
+        """Writes entries with the same expiry, or one entry unless one of the conditions holds. Returns
+        whether it did.
 
         Raises:
-            TooLargeError: they do not fit.
+            TooLargeError: they do not fit. Some of them may have been written.
         """
+        skips: list[_Branch] = [([condition], []) for condition in unless]
+        if self._max_bytes is not None and not entries[0].expiry.has_passed:
+            return await self._write_within(self._max_bytes, entries, skips)
         operations = [operation for entry in entries for operation in entry.operations()]
-        size = sum(entry.size for entry in entries if not entry.expiry.has_passed)
-        shard = self._shard(entries[0].key) if size else None
-        if shard is None and not unless:
+        if not unless:
             return bool(await self._store.txn([], operations))
-        branches: list[tuple[list[Condition], list[Operation]]] = [([condition], []) for condition in unless]
-        if shard is None:
-            return bool((await self._store.txn([], [first_match([*branches, ([], operations)])])).results[0])
-        if size > shard.budget:
-            raise TooLargeError(f"MAX_BYTES is {self._max_bytes}, so an entry may take {shard.budget} bytes")
-        branches.append(([shard.has_space(size)], [*operations, shard.charge(size)]))
-        for _ in range(_MAX_EVICTIONS):
-            (results,) = (await self._store.txn([], [first_match(branches)])).results
-            if results is not None:
-                return bool(results)
-            await shard.make_space(self._store, size)
-        raise TooLargeError(f"other writes keep the cache at MAX_BYTES of {self._max_bytes}: raise that")
+        return bool((await self._store.txn([], [first_match([*skips, ([], operations)])])).results[0])
 
-    def _shard(self, key: str) -> Shard | None:
-        return None if self._max_bytes is None else Shard.of(self._prefix, key, self._max_bytes)
+    async def _write_within(self, max_bytes: int, entries: Sequence[Entry], skips: list[_Branch]) -> bool:
+        """Writes to all shards in one transaction, and retries those that had no space."""
+        sizes: dict[Shard, int] = {}
+        operations: dict[Shard, list[Operation]] = {}
+        for entry in entries:
+            shard = Shard.of(self._prefix, entry.key, max_bytes)
+            sizes[shard] = sizes.get(shard, 0) + entry.size
+            if sizes[shard] > shard.budget:
+                raise TooLargeError(f"MAX_BYTES is {max_bytes}, so an entry may take {shard.budget} bytes")
+            operations.setdefault(shard, []).extend(entry.operations())
+        for _ in range(_MAX_EVICTIONS):
+            writes = [
+                first_match([*skips, ([shard.has_space(size)], [*operations[shard], shard.charge(size)])])
+                for shard, size in sizes.items()
+            ]
+            results = (await self._store.txn([], writes)).results
+            sizes = {shard: sizes[shard] for shard, result in zip(sizes, results) if result is None}
+            if not sizes:
+                return all(results)
+            await make_space_in(self._store, sizes)
+        raise TooLargeError(f"other writes keep the cache at MAX_BYTES of {max_bytes}: raise that")
 
     def _log_rejection(self, entry: Entry, error: TooLargeError) -> None:
         # The rest of the name may be a session's secret key.
@@ -201,6 +225,23 @@ class SharedCache:
     async def delete_many(self, names: Iterable[str]) -> None:
         """Deletes entries."""
         await self.set_many(dict.fromkeys(names), 0)
+
+    async def names(self, pattern: str) -> list[str]:
+        """Returns the names that match a glob pattern, except those that were shortened in their keys."""
+        found = await cache_patterns.find(self._store, self._prefix, pattern)
+        keys = await self._for_each_live(list(found), lambda _: [])
+        return sorted(name for key in keys if (name := found[key]) is not None)
+
+    async def delete_matching(self, pattern: str) -> int:
+        """Deletes the entries whose names match a glob pattern. Returns their number."""
+        found = await cache_patterns.find(self._store, self._prefix, pattern)
+        return len(await self._for_each_live(list(found), cache_entries.deletion))
+
+    async def _for_each_live(self, keys: list[str], action: Callable[[str], list[Operation]]) -> list[str]:
+        """Runs operations for those entries that have not expired, and returns their keys."""
+        steps = [[first_match([([live(key)], action(key))])] for key in keys]
+        results = await self._transact(steps, _CONDITIONS_PER_REQUEST)
+        return [key for key, result in zip(keys, results) if result is not None]
 
     async def clear(self) -> None:
         """Deletes all entries."""

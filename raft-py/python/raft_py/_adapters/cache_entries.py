@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import math
 import pickle
+import re
 import time
 import zlib
 from typing import Any, NamedTuple
@@ -23,6 +24,9 @@ HASHES = 1 << 16
 NUMBER_SUFFIX = "#number"
 _DEADLINE_BYTES = 8
 _NEVER = b"\xff" * _DEADLINE_BYTES
+LOCK_DEADLINE = _NEVER[:-1] + b"\xfe"
+"""Marks a lock, which is never evicted. Only its TTL ends it, so the hosts' clocks do not matter."""
+_HASH_AND_NAME = re.compile(r"[0-9a-f]{4}/([^#]*)")
 # Every supported version of Python reads it.
 _PICKLE_PROTOCOL = 5
 # What a key and its lease take in a node's memory, roughly, beyond the key and the value.
@@ -89,6 +93,17 @@ def hash_of(prefix: str, key: str) -> int:
     return int(key[len(prefix) :].partition("/")[0], 16)
 
 
+def escaped_name_of(prefix: str, key: str) -> str | None:
+    """Returns the escaped name in an entry's first key, or None for any other key."""
+    found = _HASH_AND_NAME.fullmatch(key, len(prefix))
+    return found[1] if found else None
+
+
+def range_of(prefix: str, first: int, last: int) -> tuple[str, str]:
+    """Returns the start and the end of the keys whose hashes are from `first` to `last`."""
+    return f"{prefix}{first:04x}/", f"{prefix}{last:04x}0"  # "0" follows "/"
+
+
 def size_of(key: str, stored: object) -> int:
     """Returns what one key counts towards the cache's size limit."""
     return len(key) + (len(stored) if isinstance(stored, bytes) else 0) + _KEY_OVERHEAD
@@ -97,7 +112,12 @@ def size_of(key: str, stored: object) -> int:
 def encode(value: Any) -> bytes | int:
     """Returns the content of an entry."""
     is_number = type(value) is int and -(2**63) <= value < 2**63
-    return value if is_number else pickle.dumps(value, _PICKLE_PROTOCOL)
+    return value if is_number else pickled(value)
+
+
+def pickled(value: Any) -> bytes:
+    """Pickles a value for any other host."""
+    return pickle.dumps(value, _PICKLE_PROTOCOL)
 
 
 def decode(content: bytes | int) -> Any:
@@ -125,6 +145,11 @@ def is_live(stored: object) -> bool:
 def live(key: str) -> Condition:
     """The same as a condition."""
     return Key(key).value > _timestamp(time.time())
+
+
+def is_lock(stored: object) -> bool:
+    """Whether the value of an entry's first key is that of a lock."""
+    return isinstance(stored, bytes) and stored.startswith(LOCK_DEADLINE)
 
 
 def deletion(key: str) -> list[Operation]:

@@ -9,6 +9,7 @@ time, however large the cache is. The other writers of the shard wait for it.
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import NamedTuple
 
 from raft_py._adapters import cache_entries
@@ -67,6 +68,11 @@ class Shard(NamedTuple):
         """Accounts for a write."""
         return Key(self._counter).increment(size)
 
+    def initialize(self) -> Operation:
+        """Creates the counter of a new, empty shard. Its result is None for any other shard."""
+        counter, keys = Key(self._counter), cache_entries.range_of(self.prefix, self.first, self.last)
+        return first_match([([counter.absent, composite_requests.range_is_empty(*keys)], [counter.set(0)])])
+
     async def make_space(self, store: Connection, size: int) -> None:
         """Evicts entries so that `size` bytes fit, or waits while another writer evicts."""
         marker = Key(self._eviction_marker)
@@ -107,12 +113,14 @@ class Shard(NamedTuple):
         await store.txn([is_first], [correction, measured.set(True), end], [end])
 
     async def _measure(self, store: Connection) -> list[_Usage]:
-        start, end = f"{self.prefix}{self.first:04x}/", f"{self.prefix}{self.last:04x}0"  # "0" follows "/"
+        start, end = cache_entries.range_of(self.prefix, self.first, self.last)
         entries: dict[str, _Usage] = {}
         after = None
         while True:
             page = await store.send(composite_requests.range_page(start, end, after))
             for item in page.items:
+                if cache_entries.is_lock(item.value):
+                    continue
                 key, size = item.key.removesuffix(NUMBER_SUFFIX), cache_entries.size_of(item.key, item.value)
                 if key == item.key:
                     is_live = cache_entries.is_live(item.value)
@@ -122,3 +130,13 @@ class Shard(NamedTuple):
                     entries[key] = entry._replace(last_written=item.revision, size=entry.size + size)
             if (after := page.after) is None:
                 return list(entries.values())
+
+
+async def make_space_in(store: Connection, sizes: Mapping[Shard, int]) -> None:
+    """Makes space for so many bytes in each shard. New shards need no measuring, and share one write."""
+    shards = list(sizes)
+    if len(shards) > 1:
+        results = (await store.txn([], [shard.initialize() for shard in shards])).results
+        shards = [shard for shard, result in zip(shards, results) if result is None]
+    for shard in shards:
+        await shard.make_space(store, sizes[shard])

@@ -5,8 +5,8 @@ from __future__ import annotations
 import hashlib
 import pkgutil
 import re
-from typing import TypeVar
-from urllib.parse import quote
+from typing import Any, TypeVar
+from urllib.parse import quote, unquote
 
 from raft_py._adapters.fail_fast import FailFastBackend
 from raft_py._coroutines import Mode
@@ -15,12 +15,15 @@ from raft_py._kv import composite_requests, requests
 from raft_py._kv.backend import Backend
 from raft_py._kv.common_api import BlockingCalls, Calls
 from raft_py._kv.requests import Request
+from raft_py._kv.watch import AsyncWatch, open_async_watch, path
 from raft_py._node.client import RaftClient
 from raft_py._types import Consistency
 
 T = TypeVar("T")
 _IMPORT_PATH = re.compile(r"[^\W\d]\w*(\.[^\W\d]\w*)*[.:][^\W\d]\w*")
 _MAX_NAME_LENGTH = 1024
+SHORTENED_LENGTH = 200
+"""How much of a longer name remains in its key, before its hash."""
 _DELETED_PER_REQUEST = 10_000
 # Django creates a backend for each thread and for each async request. They share these clients.
 _clients: dict[tuple[str, ...], RaftClient] = {}
@@ -47,6 +50,10 @@ class Connection(Calls):
         """Sends a request. A read is linearizable, whatever the client's default is."""
         consistency: Consistency | None = "linearizable" if request.method == "GET" else None
         return await self._backend.send(self._mode, request, None, consistency)
+
+    async def watch_key(self, key: str, since: int | None) -> AsyncWatch[Any]:
+        """Watches a key, for an async caller."""
+        return await open_async_watch(self._backend.handle(), path("", key, since, False), None)
 
     async def delete_all(self, prefix: str) -> int:
         """Deletes the keys with a prefix, however many they are. Returns their number."""
@@ -96,7 +103,7 @@ def _new_client(endpoints: tuple[str, ...]) -> RaftClient:
         if any(re.search(r"/\d+/?$", endpoint) for endpoint in endpoints):
             message += (
                 ". There are no database numbers: remove the number, and separate applications with the "
-                "option PREFIX in Django, prefix in limits, or global_keyprefix in Celery"
+                "option PREFIX in Django, global_keyprefix in Celery, or prefix in the other adapters"
             )
         raise EndpointError(message) from None
 
@@ -118,4 +125,9 @@ def escape(name: str) -> str:
     escaped = quote(name, safe="/:", errors="surrogatepass")
     if len(escaped) <= _MAX_NAME_LENGTH:
         return escaped
-    return f"{escaped[:200]}!{hashlib.sha256(escaped.encode()).hexdigest()}"
+    return f"{escaped[:SHORTENED_LENGTH]}!{hashlib.sha256(escaped.encode()).hexdigest()}"
+
+
+def unescape(escaped: str) -> str | None:
+    """Reverses `escape`. Returns None for a name that was shortened."""
+    return None if "!" in escaped else unquote(escaped, errors="surrogatepass")

@@ -7,7 +7,7 @@ import operator
 from typing import Any
 from urllib.parse import urlencode
 
-from raft_py._kv.requests import Key, KeyWrite, Operation, Page, Request, key_value, read_page
+from raft_py._kv.requests import Condition, Key, KeyWrite, Operation, Page, Request, key_value, read_page
 from raft_py._types import KeyValue
 
 
@@ -36,10 +36,16 @@ def first_of_each(*selections: dict[str, str]) -> Request[list[KeyValue | None]]
     return Request("POST", "/api/txn", body, read)
 
 
-def range_page(start: str, end: str, after: str | None) -> Request[Page]:
+def range_page(start: str, end: str, after: str | None, *, values: bool = True) -> Request[Page]:
     """Lists the current keys from `start` up to but not including `end`, that follow `after`."""
     query = {"from": start, "to": end, "limit": 10_000} | ({"after": after} if after else {})
+    query |= {} if values else {"values": "false"}
     return Request("GET", f"/api/keys?{urlencode(query)}", "", read_page)
+
+
+def range_is_empty(start: str, end: str) -> Condition:
+    """Holds if there is no key from `start` up to but not including `end`."""
+    return Condition(json.dumps({"from": start, "to": end, "absent": True}))
 
 
 def delete_range(start: str, end: str) -> Request[int]:
