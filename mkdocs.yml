@@ -68,6 +68,7 @@ nav:
       - libraries/embedding.md
       - libraries/web-applications.md
   - Migration:
+      - migration/redis.md
       - migration/etcd.md
       - migration/kubernetes.md
       - migration/pysyncobj.md

@@ -1,4 +1,4 @@
-"""Runs docs/guides/sessions-and-rate-limits.md, and each method of the adapters, with Django and limits."""
+"""Runs the pages on sessions and on moving from Redis, and the adapters' methods, with the frameworks."""
 
 import http.cookiejar
 import json
@@ -6,6 +6,7 @@ import subprocess
 import sys
 import urllib.error
 import urllib.request
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -171,10 +172,102 @@ for call, *arguments in (
 """
 
 
+DJANGO_REDIS = """
+from raft_py.django import RaftCache
+
+node = solo(request_timeout=60).start()
+cache, other = (RaftCache("raft://__main__.node", {"KEY_PREFIX": prefix}) for prefix in ("a:*", "a:b"))
+for each, version in ((cache, 1), (cache, 2), (other, 1)):
+    each.set_many({"user:1": 1, "user:2": "two", "page": 3}, version=version)
+assert (cache.keys("user:*"), cache.delete_pattern("user:*", itersize=5)) == (["user:1", "user:2"], 2)
+assert (cache.keys("*"), cache.keys("*2", version=2)) == (["page"], ["user:2"])
+assert cache.delete_pattern("*", prefix="a:b") == 3
+with cache.lock("report", timeout=1000):
+    assert not cache.lock("report", blocking=False).acquire() and other.lock("report").acquire()
+    assert not cache.lock("report", blocking_timeout=0.01).acquire() and "report" in cache
+assert "report" not in cache
+"""
+
+
+FLASK = """
+import datetime, flask, flask_caching, flask_session, pytest
+from raft_py.flask import RaftCache
+
+app, url = flask.Flask("app"), "raft://__main__.node"
+app.config.update(CACHE_TYPE="raft_py.flask.RaftCache", CACHE_RAFT_URL=url)
+app.config.update(SESSION_TYPE="cachelib", SESSION_CACHELIB=RaftCache(url), TESTING=True)
+flask_session.Session(app)
+extension = flask_caching.Cache(app)
+cache, node = extension.cache, solo(request_timeout=60, max_value_bytes=4096).start()
+
+@app.get("/<int:size>")
+def visit(size):
+    flask.session.update(visits=flask.session.get("visits", 0) + 1, cart="x" * size)
+    return str(flask.session["visits"])
+
+assert cache.set_many({"a": None, 2: [2], "large": bytes(5000)}, datetime.timedelta(days=1)) == ["a", 2]
+assert (cache.has("a"), cache.has("large"), cache.get_many("2", "b")) == (True, False, [[2], None])
+assert (cache.add("a", 1), cache.add("b", 1), cache.set("b", bytes(5000))) == (False, True, False)
+assert (cache.delete("a"), cache.delete("b"), cache.delete_many(2), node.keys()) == (True, False, [2], [])
+assert (cache.inc("n", 5), cache.dec("n"), cache.set("a", 1, 0), cache.set("b", 1, -1)) == (5, 4, True, True)
+assert [item.lease for item in node.items()] == [None] * 6
+count = extension.memoize()(lambda: cache.inc("n"))
+browser = app.test_client()
+assert (browser.get("/1").text, count(), count(), cache.clear(), count()) == ("1", 5, 5, True, 1)
+pytest.raises(TooLargeError, browser.get, "/5000")
+assert browser.get("/1").text == "2"
+for options in ({"host": "localhost"}, {"max_bytes": 0}, {"prefix": ""}):
+    pytest.raises(ConfigError, RaftCache, url, **options)
+"""
+
+
 @pytest.mark.parametrize(
-    "program", [EACH_METHOD, SESSIONS, OUTAGE], ids=["each method", "sessions survive errors", "outage"]
+    "program",
+    [EACH_METHOD, SESSIONS, OUTAGE, DJANGO_REDIS, FLASK],
+    ids=["each method", "sessions survive errors", "outage", "django-redis", "flask"],
 )
 def test_blocking_and_async_calls(program: str, packages: Path) -> None:
     env = environment()
     env["PYTHONPATH"] += f":{packages}"
     subprocess.run(command(program), env=env, check=True, timeout=300)
+
+
+PACKAGED = """
+import asyncio, celery, raft_wsgi, state
+from asgiref.testing import ApplicationCommunicator
+from channels.generic.websocket import AsyncWebsocketConsumer
+from channels.layers import get_channel_layer
+from django.core.cache import cache
+from raft_py.django import SessionStore
+
+class Consumer(AsyncWebsocketConsumer):
+    groups = ["news"]
+
+    async def notify(self, event):
+        await self.send(event["text"])
+
+async def main():
+    browser = ApplicationCommunicator(Consumer.as_asgi(), {"type": "websocket"})
+    await browser.send_input({"type": "websocket.connect"})
+    await browser.receive_output(60)
+    await get_channel_layer().group_send("news", {"type": "notify", "text": "hello"})
+    assert (await browser.receive_output(60))["text"] == "hello"
+
+asyncio.run(main())
+cache.set("key", 1)
+SessionStore().create()
+app = celery.Celery()
+app.config_from_object("django.conf:settings", namespace="CELERY")
+app.send_task("task")
+assert {key.split("/")[0] for key in state.node.keys()} == {"cache", "celery", "channels", "django-cache"}
+"""
+
+
+def test_two_modules_move_a_packaged_application(packages: Path, tmp_path: Path) -> None:
+    run = partial(subprocess.run, cwd=tmp_path, check=True, timeout=300)
+    env, (port,) = {"PYTHONPATH": str(packages), "HOME": str(tmp_path)}, free_ports(1)
+    run([sys.executable, "-m", "django", "startproject", "mysite", "."], env=env)
+    for block in [*BLOCKS, *blocks(REPOSITORY / "docs/migration/redis.md")]:
+        if name := FILE.match(block.text):
+            (tmp_path / name[1]).write_text(block.text.replace("7300", str(port)))
+    run([sys.executable, "-c", PACKAGED], env={**env, "DJANGO_SETTINGS_MODULE": "raft_settings"})

@@ -18,7 +18,7 @@ from raft_py import AsyncRaftClient, Barrier, Counter, Key, Prefix, Queue, RaftC
 from raft_py.testing import RaftCluster
 
 # They import packages that are not installed on every version of Python.
-ADAPTERS = ("raft_py.celery", "raft_py.django", "raft_py.limits", "raft_py._adapters.celery")
+ADAPTERS = ("raft_py.celery", "raft_py.django", "raft_py.flask", "raft_py.limits", "raft_py._adapters.celery")
 MODULES = ["raft_py", *(module.name for module in pkgutil.walk_packages(raft_py.__path__, "raft_py."))]
 MODULES = [name for name in MODULES if not name.startswith(ADAPTERS)]
 EXAMPLES = {

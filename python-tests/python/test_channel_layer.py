@@ -1,0 +1,146 @@
+"""The channel layer. `test_docs_adapters.py` tests it with Channels."""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+from typing import Any
+
+import pytest
+from raft_harness import TIMEOUT
+from raft_harness.python_binding import solo
+from raft_py import ConfigError, RaftClient, RaftNode
+from raft_py._adapters import pubsub
+from raft_py._adapters.connection import Connection
+from raft_py.channels import RaftChannelLayer
+from raft_py.testing import RaftCluster
+
+
+async def join(layer: RaftChannelLayer, group: str = "group") -> str:
+    await layer.group_add(group, channel := await layer.new_channel())
+    return channel
+
+
+async def receive(layer: RaftChannelLayer, channel: str, count: int = 1) -> list[Any]:
+    return [await asyncio.wait_for(layer.receive(channel), TIMEOUT) for _ in range(count)]
+
+
+@pytest.fixture
+def may_watch(monkeypatch: pytest.MonkeyPatch) -> asyncio.Event:
+    """Delays the layer's watch until it is set."""
+    event, watch_key = asyncio.Event(), Connection.watch_key
+
+    async def delayed(*arguments: Any) -> Any:
+        await event.wait()
+        return await watch_key(*arguments)
+
+    monkeypatch.setattr(Connection, "watch_key", delayed)
+    return event
+
+
+def test_channels_and_groups_get_their_own_messages_in_order(node: RaftNode) -> None:
+    one, other = RaftChannelLayer(node), RaftChannelLayer(node)
+
+    async def main() -> None:
+        first, second, outsider = await join(one), await join(other), await join(one, "group\né")
+        await one.group_add("group", first)
+        await asyncio.gather(*(other.group_send("group", {"bytes": b"\n"}) for _ in range(3)))
+        await other.send(first, "direct")
+        assert await receive(one, first, 4) == [*await receive(other, second, 3), "direct"]
+        await one.group_discard("group", first)
+        node["channels/message"] = "not a message"
+        await other.group_send("group", "missed")
+        for channel in (first, outsider):
+            await other.send(channel, "last")
+            assert await receive(one, channel) == ["last"]
+
+    for _ in range(2):
+        asyncio.run(main())
+    assert (node.keys(), len(one._subscribers)) == (["channels/message"], 1)
+
+
+@pytest.mark.full
+def test_a_new_member_gets_no_earlier_message(node: RaftNode, may_watch: asyncio.Event) -> None:
+    async def main() -> None:
+        early = await join(layer := RaftChannelLayer(node))
+        await layer.group_send("group", 1)
+        late = await join(layer)
+        await layer.group_send("group", 2)
+        may_watch.set()
+        assert (await receive(layer, early, 2), await receive(layer, late)) == ([1, 2], [2])
+
+    asyncio.run(main())
+
+
+@pytest.mark.full
+def test_only_abandoned_channels_are_removed(node: RaftNode, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(pubsub, "_IDLE_TIMEOUT", 0.01)
+
+    async def main() -> None:
+        layer = RaftChannelLayer(node)
+        busy, cancelled, resumed = [await join(layer) for _ in range(3)]
+        ended = await asyncio.create_task(join(layer, "other"))
+        for channel, seconds in ((cancelled, 0), (resumed, 0), (resumed, 0.05)):
+            with pytest.raises(TimeoutError):
+                async with asyncio.timeout(seconds):
+                    await layer.receive(channel)
+        (subscriber,) = layer._subscribers.values()
+        assert (subscriber.channels.keys(), len(subscriber._topics)) == ({busy, resumed}, 3)
+        await layer.flush()
+        for channel in (ended, busy):
+            with pytest.raises(RuntimeError, match="not a channel of this event loop"):
+                await layer.group_add("group", channel)
+
+    asyncio.run(main())
+
+
+@pytest.mark.full
+def test_no_message_is_lost_or_duplicated_when_the_leader_stops() -> None:
+    async def main(cluster: RaftCluster, layer: RaftChannelLayer) -> None:
+        channel = await join(layer)
+        for n in range(60):
+            await layer.group_send("group", n)
+            if n == 20:
+                leader = max(cluster, key=lambda node: node.status()["state"].lower() == "leader")
+                stop = asyncio.create_task(asyncio.to_thread(leader.stop))
+        await stop
+        assert await receive(layer, channel, 60) == list(range(60))
+
+    with RaftCluster() as cluster, RaftClient([node.address for node in cluster], timeout=TIMEOUT) as client:
+        asyncio.run(main(cluster, RaftChannelLayer(client)))
+
+
+@pytest.mark.full
+def test_groups_survive_a_restart_of_the_embedded_node(tmp_path: Path) -> None:
+    async def main(node: RaftNode) -> None:
+        channel = await join(layer := RaftChannelLayer(node))
+        for n in range(2):
+            await layer.group_send("group", n)
+            assert await receive(layer, channel) == [n]
+            node.stop()
+            node.start()
+
+    with solo(data_dir=tmp_path) as node:
+        asyncio.run(main(node))
+
+
+@pytest.mark.full
+def test_delivery_continues_after_a_compaction(may_watch: asyncio.Event, caplog: Any) -> None:
+    async def main(layer: RaftChannelLayer) -> None:
+        channel = await join(layer)
+        for _ in range(16):
+            await layer.group_send("other", bytes(500_000))
+        may_watch.set()
+        received = asyncio.create_task(receive(layer, channel))
+        while not received.done():
+            await layer.group_send("group", "new")
+        assert (received.result(), "may have missed messages" in caplog.text) == (["new"], True)
+
+    with solo(history_mib=4) as node:
+        asyncio.run(main(RaftChannelLayer(node)))
+
+
+@pytest.mark.full
+def test_the_options_of_redis_are_refused() -> None:
+    with pytest.raises(ConfigError, match="has no option hosts"):
+        RaftChannelLayer(hosts=["raft://state.node"])
