@@ -70,7 +70,7 @@ def test_names_of_any_length_and_content_stay_distinct(node: RaftNode) -> None:
 @pytest.mark.parametrize("value", [5, 5.0])
 @pytest.mark.full
 def test_no_call_sees_an_entry_after_its_deadline(node: RaftNode, clock: Any, value: float) -> None:
-    cache = Blocking(node)
+    cache, clock.time = Blocking(node), lambda: 1_800_000_000 + clock.ahead
     cache.set_many(dict.fromkeys("abc", value), LONG)
     assert cache.touch("c", 3 * LONG)
     assert cache.increment("a", 1) == 6

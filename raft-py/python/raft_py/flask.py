@@ -109,6 +109,8 @@ class RaftCache(BaseCache):
         run_blocking(self._cache.delete_many(map(str, keys)))
         return list(keys)
 
+    unlink = delete_many
+
     def clear(self) -> bool:
         run_blocking(self._cache.clear())
         return True

@@ -139,12 +139,12 @@ def with_deadline(stored: bytes, expiry: Expiry) -> bytes:
 
 def is_live(stored: object) -> bool:
     """Whether the value of an entry's first key has not reached its deadline."""
-    return isinstance(stored, bytes) and stored > _timestamp(time.time())
+    return isinstance(stored, bytes) and stored > _last_expired()
 
 
 def live(key: str) -> Condition:
     """The same as a condition."""
-    return Key(key).value > _timestamp(time.time())
+    return Key(key).value > _last_expired()
 
 
 def is_lock(stored: object) -> bool:
@@ -155,6 +155,11 @@ def is_lock(stored: object) -> bool:
 def deletion(key: str) -> list[Operation]:
     """Returns the operations that delete an entry."""
     return [Key(key).delete(), Key(key + NUMBER_SUFFIX).delete()]
+
+
+def _last_expired() -> bytes:
+    """Sorts after each value whose deadline is now, because no pickle begins with this byte."""
+    return _timestamp(time.time()) + b"\xff"
 
 
 def _timestamp(seconds: float) -> bytes:
