@@ -18,7 +18,7 @@ from raft_py._log import warn_visibly
 
 _LOG = logging.getLogger("raft_py.cache")
 _ENTRIES_PER_READ = 128
-_CONDITIONS_PER_REQUEST = 1024
+_ENTRIES_PER_REQUEST = 1024
 # This fits into a request with the nodes' default settings. A write that they refuse is split further.
 _BYTES_PER_WRITE = 1 << 20
 # How often a write makes space, if others use that space first.
@@ -101,7 +101,8 @@ class SharedCache:
         return [names[key] for key in await self._set(entries)] if entries else []
 
     async def _set(self, entries: Sequence[Entry]) -> list[str]:
-        if len(entries) == 1 or sum(entry.size for entry in entries) <= _BYTES_PER_WRITE:
+        size = sum(entry.size for entry in entries)
+        if len(entries) == 1 or (len(entries) <= _ENTRIES_PER_REQUEST and size <= _BYTES_PER_WRITE):
             try:
                 await self._write(entries)
             except TooLargeError as error:
@@ -240,7 +241,7 @@ class SharedCache:
     async def _for_each_live(self, keys: list[str], action: Callable[[str], list[Operation]]) -> list[str]:
         """Runs operations for those entries that have not expired, and returns their keys."""
         steps = [[first_match([([live(key)], action(key))])] for key in keys]
-        results = await self._transact(steps, _CONDITIONS_PER_REQUEST)
+        results = await self._transact(steps, _ENTRIES_PER_REQUEST)
         return [key for key, result in zip(keys, results) if result is not None]
 
     async def clear(self) -> None:
