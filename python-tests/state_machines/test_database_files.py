@@ -4,6 +4,7 @@ import contextlib
 import random
 import shutil
 import sqlite3
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
@@ -259,3 +260,20 @@ def test_a_backup_has_the_database_and_restore_prints_how_to_start_it(
     with eval(start, {"RaftNode": RaftNode, "blobs": blobs}):
         latest(blobs, timeout=TIMEOUT).add(2)
         assert blobs.seeds() == [1, 2]
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("call", ["command", "snapshot"])
+def test_it_waits_while_another_program_has_locked_the_file(tmp_path: Path, call: str) -> None:
+    with ThreadPoolExecutor() as pool, solo(data_dir=tmp_path, shared={"it": (blobs := Blobs())}) as node:
+        blobs.add(1)
+        with contextlib.closing(sqlite3.connect(tmp_path / "database-it/current/state.sqlite3")) as other:
+            other.execute("DELETE FROM blobs")
+            waiting = pool.submit(blobs.add, 2) if call == "command" else pool.submit(node.snapshot)
+            advice = "database is locked. Close the other program"
+            eventually(lambda: advice in str(node.explain()["reasons"]), "it is reported", interval=0.2)
+            assert blobs.seeds() == [1]
+        waiting.result()
+        blobs.add(3)
+        assert blobs.seeds() == ([1, 2, 3] if call == "command" else [1, 3])
+        assert advice not in str(node.explain()["reasons"])

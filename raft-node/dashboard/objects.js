@@ -7,7 +7,7 @@ import { objectsOf, OUT_OF_REACH, STATES } from "./model.js";
 const HEALTH = {
   ok: ["Healthy", "ok"],
   halted: ["Halted", "error"],
-  disk_full: ["Waiting for disk space", "error"],
+  disk_full: ["Waiting to write", "error"],
   hung: ["Not responding", "error"],
   slow: ["Running a slow command", "warning"],
   upgrade_failed: ["Upgrade failed", "warning"],

@@ -26,7 +26,7 @@ impl CommandGuard {
         self.0.end()
     }
 
-    /// Reports why the object waits for disk space, or that it no longer does.
+    /// Reports why the object waits to write, or that it no longer does.
     fn set_disk_full(&self, reason: Option<String>) {
         self.0.set_disk_full(reason);
     }

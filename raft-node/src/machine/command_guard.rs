@@ -121,7 +121,7 @@ impl CommandGuard {
         std::mem::take(&mut *self.deadline.lock()) == Deadline::Rejected
     }
 
-    /// Reports the storage error for which the object waits for disk space, or the end of that wait.
+    /// Reports the storage error for which the object waits, such as a full disk, or the end of that wait.
     pub fn set_disk_full(&self, reason: Option<String>) {
         self.disk_full.set(reason);
     }

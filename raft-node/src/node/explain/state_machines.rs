@@ -11,9 +11,9 @@ use crate::machine::{HUNG_MACHINE_ADVICE, RunningObject, RunningObjects, describ
 pub(super) fn hung(node_id: &NodeId, objects: &RunningObjects) -> Vec<Reason> {
     let reason = |object: &RunningObject| {
         if let Some(error) = object.disk_full() {
-            let detail = format!("This node's object {} waits for disk space: {error}", object.name());
+            let detail = format!("This node's object {} waits: {error}", object.name());
             let advice = "No acknowledged write is lost. The object continues within a second after you \
-                free disk space.";
+                remove the cause.";
             return Some(Reason::about(node_id, "disk_full", detail, advice));
         }
         let (work, took) = object.calls.hung().filter(|_| object.describe_slow_command().is_none())?;

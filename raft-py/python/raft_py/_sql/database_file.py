@@ -16,6 +16,11 @@ from raft_py._sql.rules import NODE_TABLE
 # It lies beside the state's folder, which a restart may empty.
 _QUARANTINE_FILE = "set-aside.sqlite3"
 IN_MEMORY = Path(":memory:")
+_ADVICE = {
+    Failure.DISK_FULL: "Free disk space",
+    Failure.HOST: "Repair the disk",
+    Failure.LOCKED: "Close the other program that uses this file, without saving its changes",
+}
 
 
 class NodeRow(enum.IntEnum):
@@ -128,8 +133,7 @@ class DatabaseFile:
         elif self.failure:
             return
         elif failure is not Failure.COMMAND:
-            advice = "Free disk space" if failure is Failure.DISK_FULL else "Repair the disk"
-            reason = f"cannot write {self._file}: {reason}. {advice}"
+            reason = f"cannot write {self._file}: {reason}. {_ADVICE[failure]}"
         self.failure_reason, self.failure = reason, failure
 
     def interrupt(self) -> None:

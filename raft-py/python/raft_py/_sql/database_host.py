@@ -146,8 +146,8 @@ class DatabaseHost(OnDiskHost):
         if not self.records.is_ahead:
             with self._failing_on_host_errors():
                 self.records.discard_prepared()
-                self._retry_while_disk_full(lambda: self.records.marks.add(self._saved_mark(mark)))
-            self._retry_while_disk_full(functools.partial(super().save, mark))
+                self._retry_until_writable(lambda: self.records.marks.add(self._saved_mark(mark)))
+            self._retry_until_writable(functools.partial(super().save, mark))
 
     def copy(self, folder: str | Path, is_compared: bool = True) -> None:
         """Copies the saved state. A backup of later commands would not match its log index."""
@@ -181,25 +181,26 @@ class DatabaseHost(OnDiskHost):
             if requests[0].step is Step.DIRECT:
                 results = direct_executor.apply(self, requests)
             elif requests[0].step is Step.COMMIT:
-                results = self._retry_while_disk_full(lambda: self.records.commit(requests))
+                results = self._retry_until_writable(lambda: self.records.commit(requests))
             else:
-                return self._retry_while_disk_full(lambda: self.records.prepare(requests))
+                return self._retry_until_writable(lambda: self.records.prepare(requests))
         self._notify_waiters()
         return results
 
-    def _retry_while_disk_full(self, transaction: Callable[[], _T]) -> _T:
-        """Retries a transaction until the disk has space for it, or the node stops."""
+    def _retry_until_writable(self, transaction: Callable[[], _T]) -> _T:
+        """Retries a transaction until the disk has space and the file is not locked, or the node stops."""
         is_waiting = False
         try:
             while True:
                 try:
                     return transaction()
                 except Exception:
-                    if self.writer.failure is not Failure.DISK_FULL or not self._is_node_running():
+                    is_transient = self.writer.failure in (Failure.DISK_FULL, Failure.LOCKED)
+                    if not is_transient or not self._is_node_running():
                         raise
                 if not is_waiting:
                     self.guard.native.set_disk_full(self.writer.failure_reason)
-                    warn_in_background(f"{self.name} waits: {self.writer.failure_reason}")
+                    warn_in_background(f"{self.name} waits: {self.writer.failure_reason}", is_visible=True)
                 is_waiting, self.failure = True, ""
                 self.records.recover()
                 time.sleep(_DISK_RETRY_SECONDS)

@@ -38,6 +38,8 @@ class Failure(enum.Enum):
     DISK_FULL = 2
     CORRUPT_FILE = 3
     HOST = 4
+    LOCKED = 5
+    """Another connection holds the write lock."""
 
 
 def diagnose(error: Exception, file: Path, connect: Callable[[], sqlite3.Connection]) -> Failure | None:
@@ -50,6 +52,8 @@ def diagnose(error: Exception, file: Path, connect: Callable[[], sqlite3.Connect
         return Failure.CORRUPT_FILE if is_corrupt(connect) else Failure.COMMAND
     if text.startswith("database or disk is full"):
         return Failure.DISK_FULL
+    if text.startswith("database is locked"):
+        return Failure.LOCKED
     if _HOST_ERROR.match(text):
         return Failure.DISK_FULL if _cannot_grow(file) else Failure.HOST
     return Failure.COMMAND if isinstance(error, MemoryError) or _COMMAND_ERROR.match(text) else None
