@@ -1,10 +1,11 @@
-"""Edits a class and a Database 20 times under the real development servers."""
+"""Edits classes and a Database under the real development servers."""
 
 import re
 import subprocess
 import sys
 import time
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from http.client import HTTPException
 from pathlib import Path
 
@@ -70,6 +71,14 @@ def pay():
 def loaded():
     return {"price": Priced().price + shipping() + pricing.RATE + 10000}
 """
+README_VIEWS = """
+def pay():
+    result = accounts.sign_up("500", "a@example.com")
+    return {"result": result, "emails": [accounts.email_of(str(n)) for n in range(5 * 100, result + 1)]}
+
+def loaded():
+    return {"price": 500}
+"""
 PRICING = "RATE = 8000\n\ndef shipping():\n    return 9000\n"
 FLASK = """
 import flask, state
@@ -113,16 +122,15 @@ def edit(directory: Path, old: str, new: str) -> None:
             (directory / "edited").replace(file)
 
 
-@pytest.mark.long
-@pytest.mark.deadline(1200)
-@pytest.mark.parametrize("framework", SERVERS)
-def test_twenty_edits_take_effect_and_keep_the_data(framework: str, tmp_path: Path) -> None:
+@contextmanager
+def serving(framework: str, tmp_path: Path, state: str, fastapi: str) -> Iterator[int]:
+    """Runs a development server, and yields its port. No edit may cause a replay."""
     subprocess.run([REPOSITORY / ".ci/venv", "target/frameworks", "python-tests/frameworks.txt"], check=True)
     packages = next(REPOSITORY.glob("target/frameworks/lib/*/site-packages"))
     env = {"PYTHONPATH": str(packages), "HOME": str(tmp_path), "PYTHONDONTWRITEBYTECODE": "1"}
     node_port, port = free_ports(2)
-    files = {"state.py": STATE.replace("PORT", str(node_port)), "pricing.py": PRICING}
-    files |= {"flask_app.py": FLASK, "fastapi_app.py": FASTAPI}
+    files = {"state.py": state.replace("PORT", str(node_port)), "pricing.py": PRICING}
+    files |= {"flask_app.py": FLASK, "fastapi_app.py": fastapi}
     if framework == "django":
         start = [sys.executable, "-m", "django", "startproject", "mysite", "."]
         subprocess.run(start, cwd=tmp_path, env=env, check=True)
@@ -134,24 +142,51 @@ def test_twenty_edits_take_effect_and_keep_the_data(framework: str, tmp_path: Pa
         (tmp_path / name).write_text(text)
     command = [sys.executable, *SERVERS[framework].format(port=port).split()]
     server = Process(command, tmp_path / "log", tmp_path, env)
-
-    def has_loaded(price: int) -> bool:
-        with suppress(OSError, HTTPException, ValueError):
-            return fetch(port) == {"price": price}
-        return False
-
     try:
-        prices = []
-        for price, (old, new) in enumerate([("no edit", ""), *EDITS], 55000):
-            wait_for_reloader()
-            edit(tmp_path, old, new)
-            eventually(lambda price=price: has_loaded(price), f"it reloads after {new}", 120, 0.2)
-            prices.append(price)
-            assert fetch(port, "/pay") == {"bank": prices, "ledger": prices}
+        yield port
         assert "replays commands" not in server.output()
     finally:
         kill_group(server)
         print(server.output())
+
+
+def await_reload(port: int, price: int) -> None:
+    def has_loaded() -> bool:
+        with suppress(OSError, HTTPException, ValueError):
+            return fetch(port) == {"price": price}
+        return False
+
+    eventually(has_loaded, f"it reloads with the price {price}", 120, 0.2)
+
+
+@pytest.mark.long
+@pytest.mark.deadline(1200)
+@pytest.mark.parametrize("framework", SERVERS)
+def test_twenty_edits_take_effect_and_keep_the_data(framework: str, tmp_path: Path) -> None:
+    with serving(framework, tmp_path, STATE, FASTAPI) as port:
+        prices = []
+        for price, (old, new) in enumerate([("no edit", ""), *EDITS], 55000):
+            wait_for_reloader()
+            edit(tmp_path, old, new)
+            await_reload(port, price)
+            prices.append(price)
+            assert fetch(port, "/pay") == {"bank": prices, "ledger": prices}
+
+
+@pytest.mark.long
+@pytest.mark.deadline(1200)
+@pytest.mark.parametrize("framework", SERVERS)
+def test_the_example_of_the_readme_survives_ten_edits(framework: str, tmp_path: Path) -> None:
+    blocks = re.findall("```python\n(.*?)```", (REPOSITORY / "README.md").read_text(), re.DOTALL)
+    example = next(block for block in blocks if "class Accounts" in block)
+    # Each edit changes the result of `sign_up`, so a replay would halt the object.
+    state = example.replace("7300", "PORT").replace("== email", "== email and 500") + README_VIEWS
+    with serving(framework, tmp_path, state, FASTAPI.replace("lifespan=lifespan", "")) as port:
+        for price in range(500, 511):
+            wait_for_reloader()
+            edit(tmp_path, str(price - 1), str(price))
+            await_reload(port, price)
+            assert fetch(port, "/pay") == {"result": price, "emails": ["a@example.com"] * (price - 499)}
 
 
 def wait_for_reloader() -> None:

@@ -25,6 +25,7 @@ DOCUMENTED = {
     "/api/transfer": "post",
     "/api/snapshot": "post",
     "/api/bump_revision": "post",
+    "/api/repair": "post",
     "/api/backup": "get",
     "/api/members": "get",
     "/api/members/{id}": "delete",

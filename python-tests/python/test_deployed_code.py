@@ -313,6 +313,7 @@ def test_a_host_that_does_not_hand_over_is_named(app: Application) -> None:
 
 @pytest.mark.full
 def test_other_code_warns_after_a_crash(app: Application) -> None:
+    app.settings["snapshot_mib"] = 0  # An early snapshot would prevent the replay.
     old = app.spawn(100)
     assert evaluate(old) == "100"
     old.kill()

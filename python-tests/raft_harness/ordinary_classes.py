@@ -213,6 +213,47 @@ class SharedReferences(Entries):
         return self.queue[0].runs, self.queue.index(self.by_id[3])
 
 
+class SharedDefaultDict(Entries):
+    def __init__(self):
+        self.seasons = {}
+
+    def _add(self, n):
+        if n % 4 == 0:
+            self.current = self.seasons[n] = defaultdict(int)
+        self.current["ann"] += n
+
+    def read(self):
+        return [dict(points) for points in self.seasons.values()][-3:]
+
+
+class SharedInnerDefaultDict(Entries):
+    def __init__(self):
+        self.by_team = defaultdict(lambda: defaultdict(int))
+        self.favourites = [self.by_team["red"]]
+
+    def _add(self, n):
+        self.by_team["red"][n % 3] += 1
+
+    def read(self):
+        return dict(self.favourites[0])
+
+
+class SharedContainers(Entries):
+    def __init__(self):
+        self.all = defaultdict(list), Counter(), OrderedDict(), deque(), set(), [], User(name="ann")
+        self.groups, self.counts, self.ordered, self.recent, self.seen, self.items, self.user = self.all
+
+    def _add(self, n):
+        self.groups[n].append(n)
+        self.counts[n] = self.ordered[n] = self.user.age = n
+        self.recent.append(n)
+        self.seen.add(n)
+        self.items.append(n)
+
+    def read(self):
+        return [len(it) for it in self.all[:-1]], self.all[-1].age
+
+
 class CachedProperty(Entries):
     def __init__(self):
         self.names = []
@@ -446,11 +487,35 @@ class NamedTuples(Dictionaries):
     def _add(self, n):
         self.rows[n] = Pair(n, n)
 
+    def read(self):
+        return sum(pair.left for pair in self.rows.values())
+
+
+class PrivatePatterns(Dictionaries):
+    def __init__(self):
+        self.rows, self._compiled = {}, {}
+
+    def read(self):
+        last = next(reversed(self.rows))
+        return self._compiled.setdefault(last, re.compile(last)).findall(" ".join(self.rows))
+
+
+class PrivateIndex(Dictionaries):
+    def _add(self, n):
+        self.rows[-n], self._index = n, None
+
+    def read(self):
+        self._index = self._index or SortedDict(self.rows)
+        return self._index.peekitem(0)
+
 
 class ParentReferences(Dataclasses):
     def _add(self, n):
         order = self._orders[n] = Order(n)
         order.lines.append({"order": order})
+
+    def read(self):
+        return sum(order.lines[0]["order"].id for order in self._orders.values())
 
 
 if __name__ == "__main__":

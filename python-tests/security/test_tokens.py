@@ -94,6 +94,7 @@ ROUTES: dict[str, list[tuple[str, str, Any]]] = {
     "admin": [
         ("GET", "/api/recording", None),
         ("POST", "/api/snapshot", {}),
+        ("POST", "/api/repair", {"object": "it", "from": "nobody"}),
         ("POST", "/api/bump_revision", {"revision": 1}),
         ("POST", "/api/transfer", {"node_id": "nobody"}),
         ("POST", "/api/members", {"node_id": "nobody", "promote": True}),

@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 from raft_harness.object_cluster import ObjectCluster
+from raft_harness.python_binding import solo
 from raft_py import latest, replicated
 from raft_py._objects.machine_host import MachineHost
 from raft_py.testing import simulate
@@ -48,6 +49,19 @@ def test_they_behave_as_in_plain_python_across_restarts_but_reads_insert_nothing
             )
             assert vars(latest(visits)) == vars(plain)
             node.snapshot()
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("workers", [False, True])
+def test_a_defaultdict_to_which_the_program_refers_is_not_replaced(tmp_path: Path, workers: bool) -> None:
+    class Pages(Visits):
+        def pages(self) -> list[int]:
+            return list(self.by_page)
+
+    credit = (visits := Pages()).credit
+    with solo(shared={"visits": visits}, data_dir=tmp_path, workers=workers):
+        visits.visit(1, "ann")
+        assert (credit, visits.count(9, "eve"), visits.pages()) == ({"ann": 9}, 0, [1])
 
 
 @pytest.mark.full

@@ -1,6 +1,8 @@
 """A graceful stop takes a snapshot, so that edited code replays nothing. After a crash, it warns."""
 
 import logging
+import re
+import shutil
 import threading
 from logging.handlers import BufferingHandler
 
@@ -89,10 +91,10 @@ def test_a_stop_does_not_copy_a_large_database(host, mib, snapshots):
     ) as node:
         shared["notes"].add()  # Registering a database causes a snapshot, which must not follow this one.
         node.snapshot()
-        bank.deposit(1)
         before = host.snapshots()
         with (host.data_dir / "database-notes/current/sparse").open("wb") as file:
             file.truncate(mib << 20)
+        bank.deposit(1)
     assert len({*host.snapshots()} - {*before}) == snapshots
 
 
@@ -120,8 +122,11 @@ def test_a_replay_by_other_code_is_reported_and_a_rollback_undoes_it(host, caplo
     host.deposit_without_a_snapshot(500)
     assert host.total(LimitedBank) == 0
     eventually(lambda: f"{WARNING} the earlier code, so" in caplog.text, "it warns")
+    assert "call node.snapshot(). Otherwise, run the earlier code again, and call it there" in caplog.text
     caplog.clear()
-    assert [host.total(Bank), host.total(LimitedBank)] == [500, 500]
+    with host.node(Bank()) as node:
+        node.snapshot()
+    assert host.total(LimitedBank) == 500
     assert WARNING not in caplog.text
 
 
@@ -188,6 +193,68 @@ def test_the_advice_after_a_crash_and_two_edits_recovers_the_data(host):
     assert host.total(Renamed) == 57
 
 
+def test_a_snapshot_follows_a_pause_in_the_commands(host):
+    with host.node(bank := Bank()) as node:
+        bank.deposit(500)
+        applied = node.status()["last_applied"]
+        eventually(lambda: node.status()["snapshot_index"] >= applied, "it takes a snapshot")
+
+
+class BankInCents(Bank):
+    version = 2
+
+    def run_version(self, _version):
+        self.total *= 100
+
+
+@pytest.mark.full
+def test_a_stop_after_a_migration_takes_a_snapshot(host):
+    with host.node(bank := Bank()):
+        bank.deposit(5)
+    assert host.total(BankInCents) == 500
+    assert host.total(type("Bank", (Bank,), {"version": 2, "run_version": lambda *_: None})) == 500
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("settings", [{}, {"snapshot_mib": 0}], ids=["snapshot", "log"])
+def test_the_advice_for_a_rollback_loses_nothing(host, settings):
+    def start(**shared):
+        more = {"single": True, "data_dir": host.data_dir, "request_timeout": TIMEOUT, **settings}
+        return RaftNode("a", host.port, shared=shared, **more).start(timeout=TIMEOUT)
+
+    with start(bank=(bank := LimitedBank())):
+        bank.deposit(5)
+    with start(bank=(bank := BankInCents()), added=(added := Bank())):
+        bank.deposit(200)
+        added.deposit(3)
+    with pytest.raises(DataDirectoryError, match=r"keep the object in the program.*would delete its data"):
+        start(bank=BankInCents())
+    with pytest.raises(DataDirectoryError, match=r"take a snapshot with it\. Then copy its version and migr"):
+        start(bank=LimitedBank(), added=Bank())
+    with start(bank=BankInCents(), added=Bank()) as node:
+        node.snapshot()
+    earlier = type("Bank", (LimitedBank,), {"version": 2, "run_version": BankInCents.run_version})
+    with start(bank=(bank := earlier()), added=(added := Bank())):
+        assert (latest(bank).total, latest(added).total) == (700, 3)
+
+
+@pytest.mark.full
+def test_the_advice_for_a_renamed_attribute_works_with_and_without_data(host, caplog):
+    class RenamedBank(Bank):
+        def __init__(self):
+            self.balance = 0
+
+    with host.node(bank := Bank()):
+        bank.deposit(5)
+    with host.node(RenamedBank()):
+        statement = eventually(lambda: re.search("`(self.balance = .*)`", caplog.text), "it warns")[1]
+    RenamedBank.version, RenamedBank.run_version = 2, lambda self, _: exec(statement, {"self": self})
+    for balance in (5, 0):
+        with host.node(bank := RenamedBank()):
+            assert vars(latest(bank)) == {"balance": balance}
+        shutil.rmtree(host.data_dir)
+
+
 def slow_bank(wait):
     class SlowBank(Bank):
         is_stopping = False
@@ -195,7 +262,7 @@ def slow_bank(wait):
         def snapshot(self):
             if SlowBank.is_stopping:
                 wait()
-            return dict(vars(self))
+            return {"total": self.total, "padding": "x" * (2 << 20)}  # Too large for early snapshots.
 
     return SlowBank()
 

@@ -7,6 +7,7 @@ from collections import defaultdict
 from dataclasses import dataclass
 
 import pytest
+from raft_harness import eventually
 from raft_py import BadRequestError, TooLargeError, batteries, replicated
 from raft_py._objects import machine_host
 from raft_py._objects.class_registry import ClassRegistry
@@ -62,14 +63,14 @@ def test_small_writes_read_a_fixed_part_of_the_state(before):
     assert Record.reads < 1100
 
 
-def test_a_state_that_has_shrunk_is_checked_again_after_a_snapshot():
-    host = MachineHost(archive := Archive())
+def test_a_state_that_has_shrunk_is_checked_again_after_a_snapshot(caplog):
+    host = MachineHost(archive := Archive(), "shrunk")
     call(host, "load", 2000)
     call(host, "load", 1)
     host.snapshot()
     archive.records.append(object())
-    with pytest.raises(machine_host.MachineFailure, match="has the type object"):
-        call(host, "visit")
+    call(host, "visit")
+    eventually(lambda: "No snapshot can contain shrunk" in caplog.text, "it warns")
 
 
 def test_a_resolved_method_is_checked_for_other_arguments():

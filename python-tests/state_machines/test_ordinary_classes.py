@@ -7,23 +7,29 @@ ordinary instance.
 import subprocess
 import sys
 from collections import defaultdict, deque
+from contextlib import nullcontext
 from functools import partial
 from pathlib import Path
 
 import pytest
 from raft_harness import TIMEOUT, ordinary_classes
+from raft_harness.object_cluster import ObjectCluster
 from raft_harness.ports import free_ports
 from raft_harness.python_binding import environment, solo
-from raft_py import ConfigError, FailedError, RaftClient, RaftNode, latest
+from raft_py import ConfigError, ConflictError, RaftClient, RaftNode, latest
 
 REFUSED = {
-    ordinary_classes.WithLock: (TypeError, r"\['_lock'\] has the type lock"),
-    ordinary_classes.WithSortedDict: (TypeError, r"\['rows'\] has the type SortedDict"),
-    ordinary_classes.NamedTuples: (FailedError, r"\['rows'\]\[0\] has the type Pair"),
-    ordinary_classes.ParentReferences: (FailedError, "contains itself"),
+    ordinary_classes.WithLock: r"\['_lock'\] has the type lock",
+    ordinary_classes.WithSortedDict: r"\['rows'\] has the type SortedDict",
+}
+WITHOUT_SNAPSHOTS = {
+    ordinary_classes.NamedTuples: r"\['rows'\]\[0\] has the type Pair",
+    ordinary_classes.ParentReferences: "contains itself",
+    ordinary_classes.PrivatePatterns: r"\['_compiled'\]\['k\d+'\] has the type Pattern",
+    ordinary_classes.PrivateIndex: r"\['_index'\] has the type SortedDict",
 }
 CLASSES = [kind for kind in vars(ordinary_classes).values() if hasattr(kind, "_add")]
-ACCEPTED = [kind for kind in CLASSES if kind not in REFUSED]
+ACCEPTED = [kind for kind in CLASSES if kind not in REFUSED | WITHOUT_SNAPSHOTS]
 # A proxy cannot intercept the methods of a built-in class.
 BUILT_IN = [kind for kind in ACCEPTED if issubclass(kind, (dict, list, set, deque))]
 PROXIED = [kind for kind in ACCEPTED if kind not in BUILT_IN]
@@ -131,9 +137,30 @@ def test_workers_refuse_a_subclass_of_a_built_in_container(kind: type, tmp_path:
         solo(shared={"it": kind()}, data_dir=tmp_path, workers=True)
 
 
-@pytest.mark.parametrize("size", SIZES)
 @pytest.mark.parametrize("kind", REFUSED)
-def test_an_unsupported_state_is_refused_before_a_call_succeeds(kind: type, size: int) -> None:
-    error, text = REFUSED[kind]
-    with pytest.raises(error, match=text), solo(shared={"it": (it := kind())}):
-        it.fill(0, size)
+def test_an_unsupported_initial_state_is_refused(kind: type) -> None:
+    with pytest.raises(TypeError, match=REFUSED[kind]):
+        solo(shared={"it": kind()})
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("kinds", [ACCEPTED, *([kind] for kind in WITHOUT_SNAPSHOTS)])
+def test_three_replicas_behave_as_without_a_node_past_a_snapshot(kinds: list[type], tmp_path: Path) -> None:
+    scenario, failure = Scenario(kinds, tmp_path, 5), WITHOUT_SNAPSHOTS.get(kinds[0])
+    with ObjectCluster(tmp_path, 3) as cluster:
+
+        def use_all(stage):
+            for n in range(3):
+                scenario.use(f"on n{n} {stage}", partial(directly, cluster.objects[n]))
+                assert not {"object_failed", "replica_replaced"} & cluster.problems(n)
+
+        for stage in ("at first", "after a restart"):
+            cluster.restart_all(**{kind.__name__: kind for kind in kinds})
+            use_all(stage)
+            for objects in cluster.objects.values():  # The leader's cache decides the result of the request.
+                directly(objects, kinds[0].__name__, "read")
+            with pytest.raises(ConflictError, match=failure) if failure else nullcontext():
+                cluster.nodes[0].snapshot()
+            use_all(f"{stage}, past a snapshot")
+    for kind in kinds:
+        scenario.check(kind)

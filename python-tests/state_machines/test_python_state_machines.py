@@ -426,17 +426,6 @@ def test_a_node_that_has_failed_can_be_started_again() -> None:
         assert node.start().query(0) == "alive", "it goes on"
 
 
-@pytest.mark.full
-def test_the_caller_learns_at_once_that_no_snapshot_can_contain_the_state() -> None:
-    class Careless(Echo):
-        def apply(self, command: Any) -> None:
-            self.kept.append(Unknown(command))
-
-    why = r"the state of Careless\['kept'\]\[0\] has the type Unknown"
-    with solo(state_machine=Careless()) as node, pytest.raises(FailedError, match=why):
-        node.propose(1)
-
-
 @pytest.mark.parametrize("end", ["", "sys.exit(0)", "del node"])
 @pytest.mark.full
 def test_an_interpreter_with_a_state_machine_exits(end: str) -> None:

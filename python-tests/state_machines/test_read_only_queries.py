@@ -117,6 +117,18 @@ def test_that_includes_generators_properties_and_special_methods(name: str) -> N
     assert host.snapshot() == before
 
 
+@pytest.mark.parametrize("cache", ["self.total", "self._private.append(object())"])
+def test_the_unchanged_attributes_are_not_replaced(cache: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    warnings: list[str] = []
+    monkeypatch.setattr(machine_host, "warn_visibly_once", warnings.append)
+    host = MachineHost(shop := Shop())
+    orders, slot = shop.orders, shop.slot
+    query(host, "run", cache)
+    assert shop.orders is orders
+    assert shop.slot is slot
+    assert ("was undone" in str(warnings)) == (cache != "self.total")
+
+
 def test_a_caller_that_may_write_changes_the_object_itself() -> None:
     host = MachineHost(shop := Shop())
     query(host, "run", "self._private.append(1)", may_write=True, proxy="read")

@@ -7,12 +7,13 @@ import threading
 import time
 from collections.abc import Iterator
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 from raft_harness import TIMEOUT
 from raft_py import BadRequestError, ConfigError, ConflictError, ProtocolError, batteries, replicated
 from raft_py._coroutines import Mode, run_blocking
-from raft_py._objects import object_state
+from raft_py._objects import machine_host, object_state
 from raft_py._objects.machine_host import MachineFailure, MachineHost
 from raft_py._objects.machine_protocol import MachineProtocol
 
@@ -146,18 +147,17 @@ class Careless:
         self.kept["last"] = object() if command == "object" else command
 
 
-@pytest.mark.parametrize(("before", "stops"), [(1, 2), (20, 32), (1000, 1024)])
-def test_a_state_that_cannot_be_saved_stops_all_nodes_early(before: int, stops: int) -> None:
+@pytest.mark.parametrize(("before", "index"), [(1, 2), (20, 32), (1000, 1024)])
+def test_all_nodes_warn_early_of_a_state_that_cannot_be_saved(before: int, index: int, monkeypatch) -> None:
     host, restored = MachineHost(Careless()), MachineHost(Careless())
     applied(host, *["x"] * before)
     restored.restore(host.snapshot())
     for each in (host, restored):
-        with pytest.raises(MachineFailure) as stop:
-            applied(each, *["object"] * 100)
-        assert each.index == stops
-        assert "the state of Careless['kept']['last'] has the type object" in str(stop.value)
-        assert "the code of Careless, correct it" in str(stop.value)
-        assert each.failure == str(stop.value)
+        monkeypatch.setattr(machine_host, "warn_in_background", warn := Mock())
+        while not warn.called and each.index <= index:
+            applied(each, "object")
+        assert (each.index, each.failure) == (index, "")
+        assert "the state of Careless['kept']['last'] has the type object" in warn.call_args.args[0]
 
 
 class Growing:

@@ -85,7 +85,8 @@ pub(crate) enum HealingMessage {
 pub(crate) enum ComparisonMessage {
     /// The sender's digests. It may ask for the receiver's, if those are of the same snapshot.
     Digests { digests: SnapshotDigests, wants_reply: bool },
-    /// The leader of a term tells a follower which of its objects differ from the majority's in a snapshot.
+    /// The leader of a term tells a follower which of its objects differ in a snapshot from the majority's,
+    /// or from those that an operator has chosen.
     Outvoted { term: Term, at: Applied, objects: Vec<String> },
 }
 

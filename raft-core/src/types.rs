@@ -295,6 +295,10 @@ impl Level {
     /// An in-memory object runs the migration of each version that it skips.
     pub const STEPWISE_MIGRATIONS: Level = Level(8);
 
+    /// A leader overrules the replica of an in-memory object only at an operator's request.
+    #[doc(hidden)]
+    pub const OBJECT_REPAIR: Level = Level(8);
+
     /// A key's TTL has no grace period until it is renewed (`kv/lease.rs`).
     pub const UNRENEWED_TTLS: Level = Level(8);
 

@@ -76,7 +76,10 @@ static void query(void *user_data, const void *question, size_t size, raft_reply
 
 static void snapshot(void *user_data, raft_reply *reply)
 {
-    raft_reply_write(reply, &((counter *)user_data)->value, sizeof(long));
+    if (((counter *)user_data)->value < 0)
+        raft_reply_fail(reply, "it is negative");
+    else
+        raft_reply_write(reply, &((counter *)user_data)->value, sizeof(long));
 }
 
 static void restore(void *user_data, const void *state, size_t size, raft_reply *reply)
@@ -551,6 +554,19 @@ static void completions_of_a_client(void)
     CHECK(ended == CALLS);
 }
 
+static void a_failed_snapshot(void)
+{
+    counter it;
+    raft_state_machine machine = describe(&it);
+    raft_node *node = start(&machine, NULL);
+    propose(node, "-1", "now -1");
+    CHECK(raft_node_snapshot(node, 0, NULL, NULL, NULL) == RAFT_CONFLICT);
+    CHECK(strstr(raft_last_error_message(), "it is negative"));
+    propose(node, "2", "now 1");
+    CHECK(raft_node_snapshot(node, 0, NULL, NULL, NULL) == RAFT_OK);
+    raft_node_free(node);
+}
+
 int main(int argc, char **argv)
 {
     CHECK(argc == 3 || argc == 4);
@@ -562,6 +578,7 @@ int main(int argc, char **argv)
     calls();
     several_objects();
     an_error("break", "it was told to break");
+    a_failed_snapshot();
     completions();
     completions_of_a_client();
     if (argc == 3) {

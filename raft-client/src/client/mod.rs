@@ -26,6 +26,7 @@ pub mod import;
 pub mod json;
 mod liveness;
 mod multiplexed;
+mod object_repair;
 mod pool;
 mod probe;
 mod proxy;
@@ -64,6 +65,8 @@ pub use history::HistoryFollower;
 pub use history::MemberHistory;
 #[doc(hidden)]
 pub use multiplexed::MultiplexedConnection;
+#[doc(hidden)]
+pub use object_repair::RepairedObject;
 #[doc(hidden)]
 pub use probe::{Probe, ProbeError};
 #[doc(hidden)]

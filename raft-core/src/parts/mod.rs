@@ -60,7 +60,15 @@ use object_queue::ObjectTask;
 use outcome_records::OutcomeRecords;
 
 /// Advice for a node that lacks an object.
-const SAME_OBJECTS: &str = "start it with the same objects as the other members";
+#[doc(hidden)]
+pub const MISSING_OBJECT_ADVICE: &str = "keep the object in the program under that name, also in a rollback. \
+    `client remove-object` would delete its data, and its name could never be used again";
+
+/// What to do if a node's code lacks the version of an object.
+#[doc(hidden)]
+pub const MISSING_VERSION_ADVICE: &str = "a version cannot be lowered, so run code that has it. To roll a \
+    release back, first take a snapshot with it. Then copy its version and migrations into the earlier code, \
+    which must work with the migrated state";
 
 /// A state machine beside the store.
 pub struct Object {
@@ -392,14 +400,14 @@ impl CompositeMachine {
             None if is_default => return Err(self.log_of(&format!("the state machine {name}"))),
             None => {
                 return Err(format!(
-                    "the cluster has the object {name}, and this node does not: {SAME_OBJECTS}"
+                    "the cluster has the object {name}, and this node does not: {MISSING_OBJECT_ADVICE}"
                 ));
             }
         };
         if version > object_queue.latest {
             return Err(format!(
                 "the cluster runs version {version} of the state machine {name}, and this node supports \
-                 versions up to {}: install the code of the other members",
+                 versions up to {}: {MISSING_VERSION_ADVICE}",
                 object_queue.latest
             ));
         }

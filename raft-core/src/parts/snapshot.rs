@@ -269,14 +269,15 @@ impl CompositeMachine {
                     self.default_part_name()
                 )
             } else {
-                format!("it has the object {name}, and this node does not: {}", super::SAME_OBJECTS)
+                format!("it has the object {name}, and this node does not: {}", super::MISSING_OBJECT_ADVICE)
             })
         })?;
         let latest = self.object_queues[at].latest;
         if version > latest {
             return Err(RestoreError::new(format!(
                 "it was taken at version {version} of the state machine {name}, and this node supports \
-                 versions up to {latest}: install the code of the other members"
+                 versions up to {latest}: {}",
+                super::MISSING_VERSION_ADVICE
             )));
         }
         if self.restoring.objects.iter().any(|(found, _)| *found == at) {

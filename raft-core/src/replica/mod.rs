@@ -58,7 +58,7 @@ pub use hash_chain::DIGEST_EVERY;
 pub use readiness::{Migration, MigrationState};
 pub use recovered_state::RecoveredState;
 pub use sessions::{MAX_ANSWER_BYTES, MAX_ANSWERS, MAX_SESSIONS};
-pub use snapshots::{SnapshotDifference, SnapshotEvery, SnapshotPart, SnapshotProgress};
+pub use snapshots::{ObjectRepair, SnapshotDifference, SnapshotEvery, SnapshotPart, SnapshotProgress};
 
 // Former names, kept for compatibility.
 #[doc(hidden)]

@@ -9,7 +9,7 @@ use bytes::Bytes;
 
 use super::Replica;
 use crate::parts::{self, ObjectQueue};
-use crate::types::{EntryId, Level, NodeId};
+use crate::types::{EntryId, Level, LogIndex, NodeId};
 
 /// What a leader needs to name objects.
 #[derive(Clone, Debug, Default)]
@@ -102,6 +102,14 @@ impl Replica {
                 reason.as_str(),
             ))
         })
+    }
+
+    /// The log index of the last migration of an object that this process has dispatched, or 0.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn last_migration(&self, object: &str) -> LogIndex {
+        let queue = self.machine.object_queues.iter().find(|queue| queue.address.name() == object);
+        queue.map_or(LogIndex::ZERO, |queue| queue.switched_at)
     }
 
     /// The version of an object that the cluster can run, if that is known.

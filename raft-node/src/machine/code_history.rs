@@ -89,12 +89,9 @@ impl CodeHistory {
         earlier.extend((other.fingerprint != self.own.fingerprint).then_some("the earlier code"));
         earlier.extend((other.runtime != self.own.runtime).then_some(other.runtime.as_str()));
         format!(
-            "{} replays commands that ran with {earlier}, so their effects may change. No snapshot contains \
-             them, because the node did not stop gracefully, or had no time for one. To keep their effects, \
-             run the node with {earlier} once more, and stop it gracefully. If you have raised `version` \
-             since, first give that code the new version and a run_version that does nothing for it, call \
-             node.snapshot() before the stop, and migrate in the next version. To accept the replay instead, \
-             call node.snapshot(): until then, a stop takes no snapshot",
+            "{} replays commands that ran with {earlier}, so their effects may change. If that is harmless, \
+             call node.snapshot(). Otherwise, run {earlier} again, and call it there. Until then, each start \
+             replays them",
             self.name,
             earlier = earlier.join(" and ")
         )

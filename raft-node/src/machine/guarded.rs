@@ -87,7 +87,7 @@ impl GuardedMachine {
         if let Some(index) = self.journal.as_mut().and_then(|it| it.check_code(first.index.0, last.index.0)) {
             self.running.replayed_with_other_code.store(index, Relaxed);
         }
-        self.running.last_command.store(last.index.0, Relaxed);
+        self.running.last_change.fetch_max(last.index.0, Relaxed);
         let results = self.guard(kind, |machine| machine.apply(batch))?;
         if results.len() != batch.len() {
             self.isolate(format!(
@@ -148,7 +148,7 @@ impl GuardedMachine {
         let piece = self.guard(CallKind::Snapshot, |machine| machine.next_piece())?;
         let is_complete = piece.is_none() && self.machine.snapshot_problem().is_none();
         if let Some(journal) = self.journal.as_mut().filter(|_| is_complete) {
-            journal.rotate();
+            journal.rotate(self.running.snapshot_index.load(Relaxed));
         }
         piece
     }

@@ -7,7 +7,10 @@ use std::sync::Arc;
 use raft_core::access::machine_command;
 use raft_core::entry::Payload;
 use raft_core::log::{PartlyLoaded, Recovered};
-use raft_core::parts::{self, Address, CompositeMachine, is_of_founding, registered_object};
+use raft_core::parts::{
+    self, Address, CompositeMachine, MISSING_OBJECT_ADVICE, MISSING_VERSION_ADVICE, is_of_founding,
+    registered_object,
+};
 use raft_core::state_machine::StateMachine;
 use raft_core::types::{Level, LogIndex};
 
@@ -20,11 +23,10 @@ use crate::settings::config::Storage;
 /// The maximum number of objects of a node. Their names have to fit into the headers of a request.
 const MAX_OBJECTS: usize = 256;
 
-/// What to do if the version of a Python class is too low, also on a single node.
-const PYTHON_VERSION_ADVICE: &str = "a version cannot be lowered, so run code that has it. If its \
-    run_version has halted the object after a replay with edited code, give the earlier code that version, \
-    and let run_version do nothing for it. Run that, call node.snapshot(), and then migrate in the next \
-    version";
+/// Further advice if the version of a Python class is too low, because a halted object prevents snapshots.
+const HALTED_MIGRATION_ADVICE: &str = ". If run_version has halted the object after a replay with edited \
+    code, give the earlier code that version, and let run_version do nothing for it. Run that, call \
+    node.snapshot(), and then migrate in the next version";
 
 /// The store, and the objects beside it.
 pub(crate) struct MachineSet {
@@ -105,18 +107,13 @@ impl MachineSet {
                  node with it, or choose another data directory"
             )),
             None => Err(format!(
-                "the log has the shared object {name}, which cannot be renamed: start the node with the same \
-                 objects as the other members. To drop it, first use `client remove-object`"
+                "the log has the shared object {name}, and this node does not: {MISSING_OBJECT_ADVICE}"
             )),
             Some(object) if object.version < version => Err(format!(
                 "the log has version {version} of the state machine {name}, and this node supports versions \
-                 up to {}: {}",
+                 up to {}: {MISSING_VERSION_ADVICE}{}",
                 object.version,
-                if object.code.is_some() {
-                    PYTHON_VERSION_ADVICE
-                } else {
-                    "install the code of the other members"
-                }
+                if object.code.is_some() { HALTED_MIGRATION_ADVICE } else { "" }
             )),
             Some(_) => Ok(()),
         }

@@ -129,10 +129,13 @@ impl ResultJournal {
         Ok(())
     }
 
-    /// Drops the records from before the previous snapshot.
-    pub(super) fn rotate(&mut self) {
+    /// Drops the records from before the last rotation, if the snapshot at this index includes their
+    /// commands. Another object may have made the node's later snapshots fail.
+    pub(super) fn rotate(&mut self, snapshot_index: u64) {
         self.has_warned = false;
-        if self.file.take().is_some() {
+        let previous = fs::read(self.directory.join(PREVIOUS)).unwrap_or_default();
+        let last = previous.as_chunks().0.last().copied().map(Record::decode);
+        if last.is_none_or(|last| last.index <= snapshot_index) && self.file.take().is_some() {
             let renamed = rename(self.directory.join(CURRENT), self.directory.join(PREVIOUS));
             self.warn_once(renamed);
         }
@@ -218,7 +221,7 @@ mod tests {
         let restarted = || ResultJournal::new(dir.path(), false);
         let mut journal = restarted();
         for index in 1..=3 {
-            journal.rotate();
+            journal.rotate(u64::MAX);
             assert!(verify(&mut journal, index, "pay", "refused"));
         }
         let is_accepted = |index| verify(&mut restarted(), index, "pay", "paid");

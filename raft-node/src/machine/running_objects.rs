@@ -57,8 +57,10 @@ pub(crate) struct RunningObject {
     pub(crate) needs_snapshot_at: AtomicU64,
     /// Exists if a graceful stop takes a snapshot of it.
     pub(crate) replay_guard: Option<ReplayGuard>,
-    /// The log index of the last command that it was given.
-    pub(crate) last_command: AtomicU64,
+    /// The log index of the last command or migration that it was given.
+    pub(crate) last_change: AtomicU64,
+    /// The log index of the node's latest snapshot.
+    pub(super) snapshot_index: AtomicU64,
     /// The last log index that it has replayed although other code had executed it.
     pub(crate) replayed_with_other_code: AtomicU64,
     pub(super) has_digest: bool,
@@ -98,7 +100,8 @@ impl RunningObject {
             supervisor: object.supervisor.clone().inspect(|it| it.use_directory(object.place.get())),
             needs_snapshot_at: AtomicU64::new(0),
             replay_guard: object.replay_guard.clone(),
-            last_command: AtomicU64::new(0),
+            last_change: AtomicU64::new(0),
+            snapshot_index: AtomicU64::new(0),
             replayed_with_other_code: AtomicU64::new(0),
             has_digest: object.has_digest,
             classifies_commands: object.classifies_commands,
@@ -161,7 +164,7 @@ impl RunningObject {
         self.supervisor.iter().for_each(|supervisor| supervisor.abandon());
     }
 
-    /// Returns the storage error, while it waits for disk space.
+    /// Returns the storage error, while it waits for disk space or for another program's lock.
     pub(crate) fn disk_full(&self) -> Option<String> {
         self.supervisor.as_ref()?.disk_full()
     }
@@ -359,6 +362,7 @@ impl RunningObjects {
             return;
         }
         let mut statuses = replica.objects().peekable();
+        let snapshot_index = replica.snapshots().index;
         for object in self.iter() {
             let Some(status) = statuses.next_if(|status| *status.address == object.address) else {
                 tracing::warn!(target: LOG_TARGET, "the object {} was removed", object.name());
@@ -367,6 +371,7 @@ impl RunningObjects {
                 object.abandon_command();
                 continue;
             };
+            object.snapshot_index.store(snapshot_index.0, Ordering::Relaxed);
             if status.version != object.current() {
                 tracing::info!(target: LOG_TARGET,
                     version = status.version,
@@ -374,6 +379,7 @@ impl RunningObjects {
                     object.name()
                 );
                 object.switch(status.version);
+                object.last_change.fetch_max(replica.last_migration(object.name()).0, Ordering::Relaxed);
             }
         }
         if replica.expects_healing() != self.expects_healing() {

@@ -129,7 +129,7 @@ fn the_version_rises_once_all_members_support_it() {
     assert_eq!(add(&a), r#"{"Ok":3}"#);
     drop(a);
     let refused = Node::start_with(configs[0].clone(), Machine::from(Sum::default()), patient()).unwrap_err();
-    assert!(refused.message.contains("install the code of the other members"), "{refused}");
+    assert!(refused.message.contains("run code that has it"), "{refused}");
     assert!(!b.status(patient()).unwrap().contains("failed"));
 }
 

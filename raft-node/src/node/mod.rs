@@ -24,6 +24,7 @@ mod loop_latency;
 mod member_hosts;
 mod members;
 pub(crate) mod numbered_writes;
+mod object_repair;
 mod object_requests;
 mod peer_reachability;
 mod port_owner;

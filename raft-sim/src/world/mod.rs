@@ -24,6 +24,7 @@ mod mixed_versions;
 mod network;
 mod node;
 mod object_commands;
+mod object_repair;
 mod objects;
 mod operators;
 mod procedures;

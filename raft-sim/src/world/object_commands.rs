@@ -91,7 +91,7 @@ impl World {
         self.pass_until("agrees after a removal", World::has_converged);
     }
 
-    fn send_burst(&mut self, object: usize) {
+    pub(super) fn send_burst(&mut self, object: usize) {
         for _ in 0..self.objects.rng.between(2, 8) {
             // The clients number their operations from 0.
             let command = counting_object::command(self.objects.rng.next() | 1 << 63);

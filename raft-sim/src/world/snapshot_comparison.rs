@@ -16,7 +16,7 @@ const SEEDS_ONE_IN: u64 = 4;
 /// A replica becomes corrupt at one in this many opportunities.
 const CORRUPT_ONE_IN: u64 = 20;
 
-/// How many patterns a run tries.
+/// How many patterns, and how many repairs, a run tries.
 const PATTERNS: usize = 4;
 
 /// How many snapshots a verdict may take. A server that is busy with one skips the next.
@@ -40,8 +40,12 @@ impl World {
         self.run();
         let objects = self.objects_in_use();
         for _ in 0..PATTERNS {
-            self.repair_all_replicas();
+            self.undo_corruption();
             self.try_pattern(&objects);
+        }
+        for _ in 0..PATTERNS {
+            self.undo_corruption();
+            self.try_repair(&objects);
         }
     }
 
@@ -59,7 +63,7 @@ impl World {
         }
     }
 
-    fn corrupt_object(&mut self, at: usize, object: usize) {
+    pub(super) fn corrupt_object(&mut self, at: usize, object: usize) {
         self.log_story(|| format!("object {object} of n{} becomes corrupt", at + 1));
         self.objects.corruptions += 1;
         for copy in self.nodes[at].copies.iter().filter(|copy| copy.object == object) {
@@ -68,7 +72,7 @@ impl World {
     }
 
     /// The positions of the running members. Only the voters, if `must_vote`.
-    fn running_members(&self, must_vote: bool) -> Vec<usize> {
+    pub(super) fn running_members(&self, must_vote: bool) -> Vec<usize> {
         let Some(members) = self.configuration_of_leader() else { return Vec::new() };
         let running = self.nodes.iter().filter(|node| node.is_up() && !node.has_failed());
         let counts = |id| if must_vote { members.is_voter(id) } else { members.contains(id) };
@@ -91,7 +95,7 @@ impl World {
     }
 
     /// Gives the servers time to act on what they have compared.
-    fn await_verdicts(&mut self) {
+    pub(super) fn await_verdicts(&mut self) {
         self.pass(self.now + self.longest_election_timeout() * 4);
         self.pass_until("heals its outvoted replicas", World::has_converged);
     }
@@ -108,11 +112,11 @@ impl World {
     }
 
     /// Undoes all corruption, which ends all reports at the next snapshot.
-    fn repair_all_replicas(&mut self) {
+    fn undo_corruption(&mut self) {
         self.await_verdicts();
-        for thread in self.member_threads() {
-            let mut speed = thread.speed();
-            (speed.corruption, speed.code) = (0, Some(0));
+        for copy in self.running_members(false).into_iter().flat_map(|at| &self.nodes[at].copies) {
+            let mut speed = copy.thread.speed();
+            (speed.corruption, speed.code) = (0, Some(copy.version.into()));
         }
         let is_quiet = self.snapshot_until(|world| world.reporters() == 0);
         assert!(is_quiet, "False Alarm: intact replicas are reported as different");
@@ -143,7 +147,7 @@ impl World {
             0 | 1 if !minority.is_empty() => return self.expect_healing(minority, object),
             2 => {
                 self.corrupt_object(voters[0], object);
-                self.nodes[voters[0]].copies.iter().for_each(|copy| copy.thread.speed().code = Some(1));
+                self.nodes[voters[0]].copies.iter().for_each(|copy| copy.thread.speed().code = Some(0));
             }
             // Each object has a majority, but no server has only intact ones.
             _ if on_disk.len() >= voters.len() => {

@@ -76,6 +76,11 @@ pub(in super::super) struct Healing {
 }
 
 impl Healing {
+    /// Allows the next attempt at once.
+    pub(super) fn reset_backoff(&mut self) {
+        (self.backoff, self.next_attempt) = (Duration::ZERO, Time::ZERO);
+    }
+
     /// Delays the next attempt, after one has ended.
     pub(super) fn back_off(&mut self, now: Time) {
         self.backoff = (self.backoff * 2).clamp(FIRST_BACKOFF, MAX_BACKOFF);

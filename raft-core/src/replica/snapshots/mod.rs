@@ -11,6 +11,7 @@
 //! | `receiving` | how does a follower store what it receives? |
 //! | `healing` | how does a failed object get the leader's state? |
 //! | `comparison` | how do servers find an object whose state differs? |
+//! | `repair` | how does an operator choose the state that all replicas take? |
 //!
 //! A snapshot is *kept* once its file is complete and the log has a durable record of it. A server keeps its
 //! latest two snapshots and the log after the older one. So a follower can finish receiving a snapshot, from
@@ -27,6 +28,7 @@ mod comparison;
 mod healing;
 mod manual;
 mod receiving;
+mod repair;
 mod replacing;
 mod restoring;
 mod retention;
@@ -52,6 +54,7 @@ use crate::types::{EntryId, LogIndex, NodeId, Time};
 pub use comparison::SnapshotDifference;
 pub(super) use manual::AwaitedSnapshot;
 use receiving::IncomingSnapshot;
+pub use repair::ObjectRepair;
 use replacing::SnapshotVerification;
 use restoring::StartupRestore;
 use retention::HistoryRetention;

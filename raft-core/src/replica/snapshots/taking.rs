@@ -338,6 +338,13 @@ impl Replica {
         }
     }
 
+    /// Whether this leader has appended a mark, or has begun a snapshot, that is not yet durable.
+    pub(super) fn is_snapshot_pending(&self) -> bool {
+        self.snapshots.marks.is_put(self.consensus.term(), self.handed_out)
+            || self.snapshots.is_frozen()
+            || self.consensus.next_snapshot.is_some()
+    }
+
     /// The last entry of the snapshot that is being taken.
     pub(super) fn taking_at(&self) -> Option<EntryId> {
         let frozen = self.snapshots.frozen.map(|frozen| frozen.at);

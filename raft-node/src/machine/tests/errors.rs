@@ -111,12 +111,21 @@ fn the_errors_of_an_app_do_not_unwind() {
 
 #[test]
 fn the_errors_of_other_state_machines_do_not_unwind() {
-    let calls: [(Call, _); 4] = [
+    let calls: [(Call, _); 3] = [
         (|machine| apply(machine, ""), "no command"),
         (|machine| drop(machine.query(&Bytes::new())), "no query"),
-        (|machine| machine.freeze(), "no snapshot"),
         (|machine| machine.version_raised(2), "no version"),
     ];
     assert_reported(Machine::from(Box::new(Failing) as Box<dyn Hosted>), &calls);
     assert_reported(Machine::on_disk("failing", Failing), &calls);
+    assert_reported(Machine::on_disk("failing", Failing), &[(|machine| machine.freeze(), "no snapshot")]);
+}
+
+#[test]
+fn a_failed_snapshot_does_not_halt_an_object_in_memory() {
+    let Object { mut machine, errors, .. } =
+        Machine::from(Box::new(Failing) as Box<dyn Hosted>).objects.remove(0);
+    machine.freeze();
+    assert_eq!((machine.next_piece(), errors.take()), (None, None));
+    assert_eq!(machine.snapshot_problem().unwrap(), "no snapshot");
 }

@@ -110,7 +110,7 @@ fn a_running_cluster_gets_an_object_and_keeps_it() {
     until("b has the snapshot", || status(&b)["snapshot_index"] != 0);
     drop(b);
     let why = Node::start(configs[1].clone()).unwrap_err().message;
-    assert!(why.contains("object sum") && why.contains("the same objects as the other"), "{why}");
+    assert!(why.contains("object sum") && why.contains("keep the object in the program"), "{why}");
     let b = with_sum(&configs[1]);
     assert_eq!(add(&b, "sum").unwrap(), r#"{"Ok":2}"#);
     assert_eq!(get(&b), Value::Json("1".into()));

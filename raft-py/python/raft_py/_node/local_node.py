@@ -55,7 +55,7 @@ _HANDOVER_SECONDS = 3.0
 # stop, at a stop after which a worker with the same code takes over, and for a comparison.
 _MAX_STOP_BYTES = 256 << 20
 _MAX_HANDOVER_BYTES = 16 << 20
-_MAX_COMPARISON_BYTES = 4 << 20
+_MAX_EARLY_BYTES = 4 << 20
 _USE_WORKERS = "If another worker of this application runs the node, pass workers=True to share it"
 _USE_ONE_DIRECTORY = "Processes share a node only if they have the same data_dir, or pass client_only=True"
 
@@ -308,9 +308,9 @@ class LocalNode(NodeBackend):
 def _wants_snapshot(
     is_handover: Callable[[], bool], host: MachineHost, is_final: bool, bytes_on_disk: int
 ) -> bool:
-    """Whether an object in memory wants a snapshot at a stop, or else one that the replicas compare."""
+    """Whether an object in memory wants a snapshot at a stop, or else an early one."""
     if is_final:
         is_cheap = bytes_on_disk <= (_MAX_HANDOVER_BYTES if is_handover() else _MAX_STOP_BYTES)
     else:
-        is_cheap = bytes_on_disk <= _MAX_COMPARISON_BYTES and not host.is_large
+        is_cheap = bytes_on_disk <= _MAX_EARLY_BYTES and not host.is_large
     return is_cheap and host.wants_final_snapshot()

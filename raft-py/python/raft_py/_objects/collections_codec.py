@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import copy
+import sys
 from collections import Counter, OrderedDict, defaultdict, deque
 from collections.abc import Callable
 from typing import Any
@@ -25,7 +26,9 @@ class StateDefaultDict(defaultdict[Any, Any]):
     def __missing__(self, key: Any) -> Any:
         if self.default_factory is None:
             raise KeyError(key)
-        value = guard_reads(self.default_factory())
+        holder = {0: self.default_factory()}
+        guard_reads(holder)
+        value = holder[0]
         if context.mode == "apply" or context.is_changing:
             self[key] = value
         return value
@@ -43,11 +46,20 @@ class StateDefaultDict(defaultdict[Any, Any]):
         return repr(self.copy())
 
 
-def guard_reads(value: Any) -> Any:
-    """Converts a `defaultdict` to a `StateDefaultDict`, and returns any other value as it is."""
-    if type(value) is not defaultdict:
-        return value
-    return StateDefaultDict(value.default_factory, {key: guard_reads(item) for key, item in value.items()})
+def guard_reads(holder: dict[Any, Any]) -> None:
+    """Converts each value that is a `defaultdict` to a `StateDefaultDict`, if nothing else refers to it.
+    Python cannot change its class in place, and other references would miss the changes of a copy."""
+    for key in list(holder):
+        if type(holder.get(key)) is defaultdict and _reference_count(holder, key) == _ONE_REFERENCE:
+            holder[key] = StateDefaultDict(holder[key].default_factory, holder[key])
+            guard_reads(holder[key])
+
+
+def _reference_count(holder: dict[Any, Any], key: Any) -> int:
+    return sys.getrefcount(holder.get(key))
+
+
+_ONE_REFERENCE = _reference_count({0: []}, 0)
 
 
 class CollectionsCodec(Codec):

@@ -2,7 +2,7 @@
 
 The state is the object's *attributes*, and its *extras*: its slots, and the items of a built-in base class.
 Programs of earlier releases keep anything in extras and cached properties, so a value of an unsupported type
-is omitted there, instead of halting the object.
+is omitted there, instead of failing the snapshot.
 """
 
 from __future__ import annotations
@@ -84,7 +84,29 @@ class ObjectState:
         """Keeps reads from inserting keys into the attributes that are a `defaultdict`."""
         attributes = self._attributes()
         if defaultdict in map(type, attributes.values()):
-            attributes.update({name: guard_reads(value) for name, value in attributes.copy().items()})
+            guard_reads(attributes)
+
+    @contextlib.contextmanager
+    def without_caching(self) -> Iterator[None]:
+        """Empties the cached properties that are filled meanwhile."""
+        attributes = getattr(self._part, "__dict__", {})
+        empty = cached_properties(self._kind).difference(attributes)
+        try:
+            yield
+        finally:
+            for name in empty:
+                attributes.pop(name, None)
+
+    def reuse_unchanged(self, stored: Values, encode: Callable[[Any], bytes]) -> None:
+        """Replaces each value in `stored` by the object's own, if they are equal."""
+        for own, values in (
+            (self._attributes().copy(), stored.attributes),
+            (self._slot_values(), stored.extras),
+        ):
+            for name, value in own.items():
+                with contextlib.suppress(Exception):  # It has changed to an unsupported value.
+                    if name in values and encode(value) == encode(values[name]):
+                        values[name] = value
 
     def read(self, check: CheckValue | None) -> Values:
         """Returns the state. It omits the extras and cached properties that fail the check."""
@@ -167,10 +189,15 @@ class ObjectState:
         only_stored -= {*cached_properties(self._kind), *self._slots}
         only_in_code -= {_ITEMS, *self._slots}
         if only_stored and only_in_code:
+            is_clear = len(only_stored) == len(only_in_code) == 1
+            old, new = (min(only_stored), min(only_in_code)) if is_clear else ("OLD", "NEW")
             warn_visibly_once(
                 f"The stored state of {self._kind.__name__} has {', '.join(sorted(only_stored))}, which "
                 f"__init__ does not set, and lacks {', '.join(sorted(only_in_code))}. If you have renamed an "
-                "attribute, its data is still under the old name: raise `version`, and move it in run_version"
+                "attribute, its data is still under the old name. Raise `version`, and move it in "
+                "run_version(self, version), which also runs on new objects: "
+                f'`self.{new} = vars(self).pop("{old}", self.{new})`. If commands have changed {new} since '
+                "the edit, merge the two values instead"
             )
 
 

@@ -9,8 +9,9 @@ is the value of `"state"` in an object that also has `"shared"` (`shared_referen
 
 from __future__ import annotations
 
+import contextlib
 import functools
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from typing import Any, TypeVar
 
 from raft_py import _native
@@ -48,6 +49,14 @@ class Snapshots:
         """Keeps reads from inserting keys."""
         for state in self._states.values():
             state.guard_defaultdicts()
+
+    @contextlib.contextmanager
+    def without_caching(self) -> Iterator[None]:
+        """Empties the cached properties that are filled meanwhile."""
+        with contextlib.ExitStack() as stack:
+            for state in self._states.values():
+                stack.enter_context(state.without_caching())
+            yield
 
     def encode(self, head: bytes, *, with_references: bool) -> Pieces:
         """Returns a snapshot, or raises TypeError."""
@@ -123,11 +132,13 @@ class Snapshots:
         found = zip(self._states, elements)
         return head, [Values(it, extras.get(on, {}), deleted.get(on, [])) for on, it in found]
 
-    def restore(self, snapshot: bytes) -> list[int]:
+    def restore(self, snapshot: bytes, *, keeps_unchanged: bool) -> list[int]:
         """Replaces the state. Returns the head: the log index, the version, and any cluster version."""
         (head, stored), (_, initial) = self._decode(snapshot), self._decode(self.initial)
         numbers: list[int] = head if isinstance(head, list) else [head, 1]
         for state, values, first in zip(self._states.values(), stored, initial):
+            if keeps_unchanged:
+                state.reuse_unchanged(values, lambda it: self._codec.encode(it, self._name, is_state=True))
             state.replace(values, first, version=numbers[1])
         self.is_large = len(snapshot) > _CHECK_BUDGET
         return numbers

@@ -35,16 +35,17 @@ fn a_leader_reports_each_difference_and_outvotes_only_objects_on_disk() {
 }
 
 #[test]
-fn a_follower_isolates_only_the_objects_on_disk_that_its_leader_has_outvoted() {
-    for (from, term, outvoted, isolated) in [
-        ("n2", 1, "bank", &["bank"][..]),
-        ("n3", 1, "bank", &[]),
-        ("n2", 0, "bank", &[]),
-        // Only a leader with release 0.6.0 outvotes an object in memory.
-        ("n2", 1, "hits", &[]),
+fn a_follower_isolates_only_the_objects_that_its_leader_has_outvoted() {
+    for (level, from, term, outvoted, isolated) in [
+        (Level::SNAPSHOT_DIGESTS, "n2", 1, "bank", &["bank"][..]),
+        (Level::LATEST, "n3", 1, "bank", &[]),
+        (Level::LATEST, "n2", 0, "bank", &[]),
+        (Level::OBJECT_REPAIR, "n2", 1, "hits", &["hits"]),
+        // A leader with release 0.6.0 outvotes an object in memory without an operator's request.
+        (Level::SNAPSHOT_DIGESTS, "n2", 1, "hits", &[]),
     ] {
         let parts = with([on_disk("bank"), object("hits", 1, |_| {}), on_disk("users")]);
-        let mut server = Server::following(parts, Level::LATEST, Level::LATEST);
+        let mut server = Server::following(parts, level, level);
         server.commit(Term(1), ["bank", "hits", "users"].map(|name| command(address(name).version(1))));
         let objects = vec![outvoted.into()];
         let verdict = ComparisonMessage::Outvoted { term: Term(term), at: Applied::default(), objects };
@@ -137,4 +138,17 @@ fn an_isolated_object_gets_no_commands() {
     let mut server = follower(Level::LATEST, true);
     server.commit(Term(1), [command(address("bank").command(b"one"))]);
     assert_eq!(server.replica.machine.object_queues[0].waiting().0, 1);
+}
+
+#[test]
+fn a_repair_does_not_wait_for_the_backoff_of_an_earlier_one() {
+    let mut server = follower(Level::LATEST, false);
+    server.commit(Term(1), [command(address("bank").version(1))]);
+    for _ in 0..2 {
+        let objects = vec!["bank".into()];
+        let verdict = ComparisonMessage::Outvoted { term: Term(1), at: Applied::default(), objects };
+        server.receive_extension("n2", Extension::Comparison(verdict));
+        assert!(server.replica.machine.has_isolated() && server.replica.healing_backoff().is_zero());
+        server.replica.end_healing();
+    }
 }
