@@ -70,7 +70,7 @@ def test_a_worker_exits_at_sigterm_in_an_outage(tmp_path: Path, pool: str) -> No
         node.stop()
         eventually(lambda: "still waiting for the cluster" in worker.output(), "it notices the outage")
         worker.send(signal.SIGTERM)
-        assert worker.wait() == 0
+        assert worker.wait(2 * TIMEOUT) == 0  # With gevent, the timeouts of its consumers add up.
 
 
 def test_a_revocation_lasts_until_the_task_reappears(node: RaftNode, tmp_path: Path) -> None:
