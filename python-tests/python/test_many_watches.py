@@ -216,3 +216,53 @@ def test_a_second_watch_catches_up_as_fast_as_the_first(shared_cluster: Cluster)
         first = catch_up(client)
         with client.watch(key="quiet"):
             assert catch_up(client) < first + 15 * round_trip
+
+
+BURSTS = """
+import asyncio, os, sys, time
+from raft_py import AsyncRaftClient
+
+# On one core, a race with another thread rarely ends a busy loop.
+os.sched_setaffinity(0, [max(os.sched_getaffinity(0))])
+
+async def main(count, rounds, timeout):
+    async with AsyncRaftClient([sys.argv[1]], timeout=timeout) as client:
+        for _ in range(rounds):
+            burst = asyncio.gather(*(client.watch(key=f"burst/{number}") for number in range(count)))
+            while not burst.done():
+                began = time.monotonic()
+                await client.get("k")
+                print(time.monotonic() - began)
+                await asyncio.wait([burst], timeout=0.05)
+            await client.set(f"burst/{count - 1}", 1)
+            assert await burst.result()[-1].next(timeout)
+            for watch in burst.result():
+                watch.close()
+
+asyncio.run(main(*map(int, sys.argv[2:])))
+"""
+
+
+@pytest.mark.deadline(600)
+@pytest.mark.parametrize(
+    ("count", "rounds", "timeout"),
+    [(6000, 1, int(TIMEOUT)), pytest.param(10_000, 10, 5, marks=pytest.mark.long)],
+)
+def test_bursts_of_watches_stall_no_call(
+    make_cluster: MakeCluster, count: int, rounds: int, timeout: int
+) -> None:
+    node = make_cluster(1).start()[0]
+    command = [sys.executable, "-c", BURSTS, node.address, *map(str, (count, rounds, timeout))]
+    assert max(map(float, subprocess.check_output(command, timeout=TIMEOUT * rounds).split())) < timeout
+
+
+def test_closing_an_async_watch_ends_it_on_the_node(make_cluster: MakeCluster) -> None:
+    async def main(cluster: Cluster) -> None:
+        async with AsyncRaftClient([cluster[0].address], timeout=TIMEOUT) as client:
+            watches = [await client.watch("k") for _ in range(3)]
+            assert await watches[-1].next(0.01) is None
+            for watch in watches:
+                watch.close()
+            await asyncio.to_thread(eventually, lambda: watchers(cluster) == 0, "the watches have ended")
+
+    asyncio.run(main(make_cluster(1).start()))

@@ -20,6 +20,7 @@ use hyper::body::{Body, Frame};
 use hyper::header::AUTHORIZATION;
 use hyper::{Request, Response};
 use raft_fork::sync::Mutex;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
@@ -84,6 +85,8 @@ impl Upgrade {
 #[derive(Debug)]
 struct Http2Connection {
     requests: SendRequest<Bytes>,
+    /// Each stream holds a permit.
+    streams: Arc<Semaphore>,
     task: AbortHandle,
     peer: Option<SocketAddr>,
     /// `None` until the first response.
@@ -106,9 +109,9 @@ impl Endpoint {
             (!is_sharing && Arc::strong_count(&exclusive) == 1).then(|| Arc::clone(&exclusive))
         };
         if exclusive.is_none()
-            && let Some(connection) = self.shared_connection(deadline).await?
+            && let Some((connection, permit)) = self.shared_connection(deadline).await?
         {
-            return connection.open(self, request, deadline).await;
+            return connection.open(permit, self, request, deadline).await;
         }
         let hold_exclusive = move |frame| {
             let _held = &exclusive;
@@ -117,20 +120,22 @@ impl Endpoint {
         Ok(self.open(request, deadline).await?.map(|body| body.map_frame(hold_exclusive).boxed()))
     }
 
-    /// Returns `None` if the server does not support one.
+    /// Reserves a stream of a shared connection. Returns `None` if the server does not support one.
     async fn shared_connection(
         self: &Arc<Self>,
         deadline: Instant,
-    ) -> Result<Option<Arc<Http2Connection>>, TransportError> {
+    ) -> Result<Option<(Arc<Http2Connection>, OwnedSemaphorePermit)>, TransportError> {
         loop {
             let upgrade = self.watches.shared.get(Upgrade::is_valid, |result| {
                 let endpoint = Arc::clone(self);
                 tokio::spawn(async move { result.publish(endpoint.open_http2().await) });
             });
             return match timeout_at(deadline, upgrade).await {
-                // The other watches that waited for it have filled it.
-                Ok(Some(Upgrade::Open(connection))) if connection.is_full() => continue,
-                Ok(Some(Upgrade::Open(connection))) => Ok(Some(connection)),
+                Ok(Some(Upgrade::Open(connection))) => {
+                    // If other watches have filled it, it is no longer valid, so the loop opens another.
+                    let Ok(permit) = Arc::clone(&connection.streams).try_acquire_owned() else { continue };
+                    Ok(Some((connection, permit)))
+                }
                 Ok(Some(Upgrade::Refused(_))) => Ok(None),
                 Ok(Some(Upgrade::Failed(error))) => Err(TransportError::NotSent(error)),
                 Ok(None) | Err(_) => Err(TransportError::NotSent("cannot connect: timed out".to_owned())),
@@ -156,7 +161,9 @@ impl Endpoint {
             let (requests, connection) = settings().handshake(stream).await.map_err(io::Error::other)?;
             let task = tokio::spawn(connection).abort_handle();
             let (last_received, is_retired) = Default::default();
-            Ok(Upgrade::Open(Arc::new(Http2Connection { requests, task, peer, last_received, is_retired })))
+            let streams = Arc::new(Semaphore::new(MAX_STREAMS));
+            let connection = Http2Connection { requests, streams, task, peer, last_received, is_retired };
+            Ok(Upgrade::Open(Arc::new(connection)))
         };
         let upgraded = timeout_at(deadline, upgrade).await.unwrap_or_else(|late| Err(late.into()));
         upgraded.unwrap_or_else(|error| {
@@ -181,13 +188,10 @@ fn settings() -> Builder {
 }
 
 impl Http2Connection {
-    fn is_full(self: &Arc<Self>) -> bool {
-        Arc::strong_count(self) > MAX_STREAMS
-    }
-
-    fn is_usable(self: &Arc<Self>) -> bool {
+    fn is_usable(&self) -> bool {
+        let is_full = self.streams.available_permits() == 0;
         let is_silent = self.silent_at().is_some_and(|time| time <= Instant::now());
-        !(is_silent || self.is_full() || self.task.is_finished() || self.is_retired.load(Ordering::Relaxed))
+        !(is_silent || is_full || self.task.is_finished() || self.is_retired.load(Ordering::Relaxed))
     }
 
     /// When the heartbeats of its watches are overdue. The network may then be losing this connection's
@@ -212,6 +216,7 @@ impl Http2Connection {
 
     async fn open(
         self: Arc<Self>,
+        permit: OwnedSemaphorePermit,
         endpoint: &Endpoint,
         request: Request<Bytes>,
         deadline: Instant,
@@ -248,7 +253,7 @@ impl Http2Connection {
             self.retire();
             endpoint.avoid(self.peer);
         }
-        Ok(response.map(|stream| BufferedStream::new(stream, self).boxed()))
+        Ok(response.map(|stream| BufferedStream::new(stream, self, permit).boxed()))
     }
 }
 
@@ -259,6 +264,7 @@ struct BufferedStream {
     window: FlowControl,
     task: AbortHandle,
     _connection: Arc<Http2Connection>,
+    _permit: OwnedSemaphorePermit,
 }
 
 #[derive(Default)]
@@ -269,7 +275,11 @@ struct Buffer {
 }
 
 impl BufferedStream {
-    fn new(mut stream: RecvStream, connection: Arc<Http2Connection>) -> BufferedStream {
+    fn new(
+        mut stream: RecvStream,
+        connection: Arc<Http2Connection>,
+        permit: OwnedSemaphorePermit,
+    ) -> BufferedStream {
         let buffer = Arc::new(Mutex::new(Buffer::default()));
         let window = stream.flow_control().clone();
         let (filled, source) = (Arc::clone(&buffer), Arc::downgrade(&connection));
@@ -287,7 +297,7 @@ impl BufferedStream {
                 }
             }
         });
-        BufferedStream { buffer, window, task: task.abort_handle(), _connection: connection }
+        BufferedStream { buffer, window, task: task.abort_handle(), _connection: connection, _permit: permit }
     }
 }
 

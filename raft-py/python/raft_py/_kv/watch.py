@@ -215,7 +215,8 @@ class AsyncWatch(_Watch[M]):
 
     def __init__(self, client: Handle, native: _native.AsyncWatcher, model: type[M] | None = None) -> None:
         super().__init__(model)
-        self._handle, self._native, self._is_closed = client, native, False
+        self._handle, self._is_closed = client, False
+        self._native: _native.AsyncWatcher | None = native
         self._last = native.began
         # It continues when `next` gives up, so that an outage is measured across calls.
         self._pending: asyncio.Task[Any] | None = None
@@ -233,12 +234,12 @@ class AsyncWatch(_Watch[M]):
             return self._ready.popleft()
         if self._is_closed:
             raise NotRunningError("this watch is closed")
-        if self._pending is None or self._pending.get_loop() is not asyncio.get_running_loop():
+        if (pending := self._pending) is None or pending.get_loop() is not asyncio.get_running_loop():
             self._cancel()
-            self._pending = asyncio.create_task(self._handle.call("next_changes", self._native, self._last))
+            call = self._handle.call("next_changes", self._native, self._last)
+            pending = self._pending = asyncio.create_task(call)
             # If nobody calls `next` again, asyncio must not log the final error.
-            self._pending.add_done_callback(lambda done: done.cancelled() or done.exception())
-        pending = self._pending
+            pending.add_done_callback(lambda done: done.cancelled() or done.exception())
         try:
             await asyncio.wait({pending}, timeout=timeout)
         except asyncio.CancelledError as error:
@@ -261,12 +262,14 @@ class AsyncWatch(_Watch[M]):
 
     def close(self) -> None:
         """Ends the watch. Waiting calls raise `NotRunningError`."""
-        self._is_closed = True
+        # The node's watch ends when the native one is dropped.
+        self._is_closed, self._native = True, None
         self._cancel()
+        self._pending = None
 
     def _cancel(self) -> None:
-        if self._pending is not None and not self._pending.done():
-            call_in_loop(self._pending.get_loop(), self._pending.cancel)
+        if (pending := self._pending) is not None and not pending.done():
+            call_in_loop(pending.get_loop(), pending.cancel)
 
     async def __aenter__(self) -> Self:
         return self
