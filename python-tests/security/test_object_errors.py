@@ -1,6 +1,9 @@
 """The errors of objects can contain their data, so a token with prefixes does not see them."""
 
+import json
+import threading
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
 from http.client import HTTPConnection
 from pathlib import Path
@@ -8,7 +11,8 @@ from pathlib import Path
 import pytest
 from raft_harness import TIMEOUT, eventually
 from raft_harness.python_binding import solo
-from raft_py import RaftClient, RaftError, RaftNode
+from raft_py import RaftClient, RaftError, RaftNode, replicated
+from raft_py.database import Database
 
 ROOT, SECRET = "the-token-of-all-nodes", "card 4111"
 STREAMS = ["/api/dashboard/events", "/api/dashboard/events?changes"]
@@ -80,3 +84,45 @@ def test_a_token_with_prefixes_sees_a_failed_snapshot_in_the_history_but_not_why
         eventually(lambda: SECRET in read(node.address, "/api/history", unlimited), "it has the error")
         history = read(node.address, "/api/history", limited)
         assert ('"step":"failed"' in history, SECRET in history) == (True, False)
+
+
+RELEASE = threading.Event()
+
+
+class SlowPayments(Database):
+    tables = "CREATE TABLE cards (number)"
+    command_timeout = None
+
+    @replicated
+    def add(self) -> None:
+        self.db.execute("INSERT INTO cards VALUES ('card 4111')")
+        RELEASE.wait(2 * TIMEOUT)
+
+
+@pytest.mark.full
+def test_a_token_with_prefixes_sees_a_slow_command_but_not_its_sql(tmp_path: Path) -> None:
+    payments = SlowPayments()
+    settings = {"state_machine": payments, "data_dir": tmp_path / "data"}
+    with node_and_tokens(tmp_path, **settings) as (node, limited, unlimited), ThreadPoolExecutor(1) as pool:
+        pool.submit(payments.add)
+        try:
+            eventually(lambda: SECRET in read(node.address, "/api/why", unlimited), "it reports the SQL")
+            for path in REPORTS:
+                report = read(node.address, path, limited)
+                assert ("slow" in report, SECRET in report) == (True, False), path
+        finally:
+            RELEASE.set()
+
+
+def test_reports_and_logs_escape_the_control_characters_of_an_exception(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
+    escaped = r"größe\nforged\r\x1b[2J\u202e"
+    with solo(state_machine=Payments()) as node:
+        with pytest.raises(RaftError):
+            node.propose("größe\nforged\r\x1b[2J\u202e")
+        eventually(lambda: "forged" in caplog.text, "the error is logged")
+        why = json.loads(read(node.address, "/api/why", ""))
+        for text in (why["summary"], node.status()["problems"][0]["detail"], "".join(caplog.messages)):
+            assert text.count(escaped) == text.count("forged") > 0
+            assert "\n  Traceback" in text

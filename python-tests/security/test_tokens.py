@@ -49,6 +49,7 @@ ROUTES: dict[str, list[tuple[str, str, Any]]] = {
         ("GET", "/api/raw?key=app/k", None),
         ("GET", "/api/state_machine?prefix=app/", None),
         ("GET", "/api/keys?prefix=app/", None),
+        ("POST", "/api/txn", {"if": [], "then": [{"get": {"key": "app/k"}}]}),
         ("GET", "/api/leases", None),
         ("GET", "/api/leases/1", None),
         ("GET", "/api/status", None),
@@ -69,7 +70,8 @@ ROUTES: dict[str, list[tuple[str, str, Any]]] = {
         ("PUT", "/api/raw?key=app/k", b"1"),
         ("POST", "/api/increment", {"key": "app/n"}),
         ("POST", "/api/delete", {"key": "app/n"}),
-        ("POST", "/api/txn", {"if": [], "then": [{"get": {"key": "app/k"}}]}),
+        ("POST", "/api/txn", {"then": [{"get": {"key": "app/k"}}], "else": [{"delete": {"key": "app/k"}}]}),
+        ("POST", "/api/txn", {"then": [{"txn": {"else": [{"set": {"key": "app/k", "value": 1}}]}}]}),
         ("POST", "/api/session", {}),
         ("POST", "/api/leases", {"ttl_ms": 600_000}),
         ("POST", "/api/leases/1/keep", None),
@@ -77,6 +79,7 @@ ROUTES: dict[str, list[tuple[str, str, Any]]] = {
         ("DELETE", "/api/leases/1", None),
     ],
     "read all": [
+        ("POST", "/api/txn", {"if": [{"key": "other", "absent": True}], "then": []}),
         ("GET", "/api/get/other", None),
         ("GET", "/api/state_machine", None),
         ("GET", "/api/keys", None),
@@ -86,7 +89,6 @@ ROUTES: dict[str, list[tuple[str, str, Any]]] = {
     "write all": [
         ("POST", "/api/set", {"key": "other", "value": 1}),
         ("POST", "/api/delete", {"prefix": ""}),
-        ("POST", "/api/txn", {"if": [{"key": "other", "absent": True}], "then": []}),
         ("POST", "/api/txn", {"then": [{"set": {"key": "app/k", "value": 1}}, {"get": {"key": "b"}}]}),
     ],
     "backup": [("GET", "/api/backup", None)],

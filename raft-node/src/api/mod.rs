@@ -344,7 +344,8 @@ impl Reason {
         detail: String,
         advice: impl Into<String>,
     ) -> Reason {
-        Reason { code, detail, node_id: Some(member.clone()), advice: advice.into() }
+        let [detail, advice] = [detail, advice.into()].map(|text| crate::log_line::escape_controls(&text));
+        Reason { code, detail, node_id: Some(member.clone()), advice }
     }
 }
 

@@ -379,7 +379,9 @@ impl Node {
 
     /// Explains why the event loop does not respond.
     pub(super) fn explain_unresponsive(&self, failure: Option<&str>) -> Explanation {
-        explain::of_unresponsive(&self.config().node_id, failure, self.objects())
+        let mut explanation = explain::of_unresponsive(&self.config().node_id, failure, self.objects());
+        self.redact_for_caller(&mut explanation.reasons, &mut explanation.summary);
+        explanation
     }
 
     /// Returns the names of the objects whose migration has failed, each with the error.

@@ -6,8 +6,9 @@ use raft_core::event_history::{HistoryEvent, Report};
 use super::access::Caller;
 use super::{Node, Reason};
 
-/// The problems whose detail quotes an object's error, after the first colon.
-const QUOTING_CODES: [&str; 4] = ["copies_differ", "object_failed", "snapshot_failed", "upgrade_failed"];
+/// The problems whose detail quotes an object's error or SQL, after the first colon.
+const QUOTING_CODES: [&str; 5] =
+    ["copies_differ", "object_failed", "slow_command", "snapshot_failed", "upgrade_failed"];
 pub(crate) const REDACTED: &str = "the cause is shown only to tokens without prefixes";
 
 /// Returns the detail of a problem without an object's error.

@@ -11,6 +11,7 @@ use raft_core::types::{Level, LogIndex, NodeId, StateHash, Term, Time};
 
 use super::{MachineStatus, Node, ObjectStatus, PeerStatus, Reason, Status, members, peer_reachability};
 use crate::api::readiness::{ObjectReadiness, Readiness};
+use crate::log_line::escape_controls;
 use crate::machine::RunningObject;
 use crate::node::transport::LinkStates;
 
@@ -44,7 +45,7 @@ pub(super) fn of(node: &Node, replica: &Replica, problems: Vec<Reason>, now: Tim
         level: consensus.level(),
         latest_level: consensus.supported_level(),
         cluster_id: consensus.cluster_id(),
-        failed: replica.failed().map(ToOwned::to_owned),
+        failed: replica.failed().map(escape_controls),
         diverged_index: replica.diverged().map(|divergence| divergence.index),
         members: members::of_replica(config, replica).members,
         snapshots: replica.snapshots(),
@@ -80,7 +81,7 @@ pub(super) fn of_unresponsive(node: &Node, problems: Vec<Reason>, failure: Optio
         latest_level: Level::LATEST,
         cluster_id: None,
         problems,
-        failed: failure,
+        failed: failure.as_deref().map(escape_controls),
         diverged_index: None,
         members: node.members().members,
         snapshots: SnapshotProgress::default(),

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import re
 from functools import partial
 
 from raft_py._threads import start_thread
@@ -15,6 +16,12 @@ _warned: set[str] = set()
 # Without a handler, Python would print all warnings even if the program has not configured logging.
 _null_handler = logging.NullHandler()
 LOG.addHandler(_null_handler)
+_CONTROLS = re.compile(r"[\x00-\x1f\x7f-\x9f\u200e\u200f\u2028-\u202e\u2066-\u2069]")
+
+
+def escape_controls(text: str, keep: str = "") -> str:
+    """Escapes the characters that begin a line, control a terminal or reverse the text, except `keep`."""
+    return _CONTROLS.sub(lambda found: found[0] if found[0] in keep else ascii(found[0])[1:-1], text)
 
 
 def least_level() -> int:
@@ -32,7 +39,7 @@ def warn_in_background(warning: str, *, once: str = "", is_visible: bool = False
         return
     _warned.add(once)
     warn = partial(warn_visibly, _MACHINE_LOG) if is_visible else partial(_MACHINE_LOG.warning, "%s")
-    start_thread(partial(warn, warning))
+    start_thread(partial(warn, escape_controls(warning, keep="\n")))
 
 
 def warn_visibly_once(warning: str) -> None:
@@ -42,6 +49,7 @@ def warn_visibly_once(warning: str) -> None:
 
 def warn_visibly(logger: logging.Logger, message: str) -> None:
     """Logs a warning. If the program has no log handler, it goes to stderr."""
+    message = escape_controls(message, keep="\n")
     logger.warning("%s", message)
     handlers = {*logger.handlers, *LOG.handlers, *logging.root.handlers}
     if handlers == {_null_handler} and logging.lastResort and logger.isEnabledFor(logging.WARNING):
