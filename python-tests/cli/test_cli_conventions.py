@@ -75,3 +75,12 @@ def test_a_transfer_is_no_failure_after_both_leaders_restart(stable_cluster: Clu
     outages = json.loads(client(stable_cluster.endpoints, "history", "-o", "json"))["outages"]
     (cause,) = (outage["cause"] for outage in outages if outage["term"] == term)
     assert cause in ("handed over", "was stopped")
+
+
+def test_the_json_status_has_every_field_that_the_nodes_send(shared_cluster: Cluster) -> None:
+    printed = json.loads(client(shared_cluster[0].address, "status", "--output", "json"))
+    status, sent = printed["nodes"][0]["status"], shared_cluster[0].status()
+    # Problems may come and go on a busy host.
+    assert status.keys() >= sent.keys() - {"problems"}
+    for view in [*printed["nodes"], *printed["other_members"]]:
+        assert "error" in view or view["status"]["readiness"].keys() == sent["readiness"].keys()

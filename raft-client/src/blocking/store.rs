@@ -10,6 +10,7 @@ use serde::de::DeserializeOwned;
 use super::lock::wait_for_background;
 use super::wait::{ProcessLocal, Waiter};
 use super::{Call, Failure, Leader, Lease, Lock, LockOptions, Watcher};
+use crate::client::Readiness;
 use crate::lock::NO_VALUE;
 use crate::store::backend::Backend;
 use crate::store::{
@@ -83,6 +84,7 @@ impl BlockingStore {
         fn propose(object: Option<&str>, command: Bytes) -> Bytes;
         fn query(object: Option<&str>, query: Bytes) -> Bytes;
         fn request(request: Request<'_>) -> String;
+        fn readiness() -> Option<Readiness>;
     }
 
     /// As [`Store::get_json`].

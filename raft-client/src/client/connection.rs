@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -20,6 +20,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::api_request::ApiRequest;
 use super::error::ClientError;
+use super::handshake_backoff::HandshakeBackoff;
 use super::liveness::Liveness;
 use super::multiplexed::MultiplexedConnection;
 use super::pool::{Pool, Pools};
@@ -38,6 +39,7 @@ pub(super) const MAX_RESPONSE_BYTES: usize = 256 << 20;
 const ALL_ADDRESSES_TRIED_AFTER: Duration = Duration::from_millis(500);
 /// The time limit for connecting, so that the client can try other endpoints.
 pub(super) const DIAL_TIMEOUT: Duration = Duration::from_secs(2);
+const HANDSHAKE_TIMED_OUT: &str = "cannot connect: timed out in the TLS handshake";
 
 pub(super) const JSON: &str = "application/json";
 pub(super) const BYTES: &str = "application/octet-stream";
@@ -113,6 +115,7 @@ pub(super) struct Endpoint {
     /// Requests have the first one. If the node refuses it, [`Endpoint::exchange`] tries the next.
     pub(super) tokens: Vec<Token>,
     connector: Connector,
+    backoff: HandshakeBackoff,
     pub(super) pools: Pools,
     pub(super) watches: WatchConnections,
     /// Why the node did not accept the client's certificate. The alert may arrive before or after the first
@@ -217,6 +220,7 @@ impl Endpoint {
             host_header: HeaderValue::from_str(address).map_err(|error| error.to_string())?,
             tokens: Vec::new(),
             connector,
+            backoff: HandshakeBackoff::default(),
             pools: Pools::default(),
             watches: WatchConnections::default(),
             refusal: Arc::default(),
@@ -343,6 +347,7 @@ impl Endpoint {
 
     /// Connects to the first address of the host that responds.
     pub(super) async fn stream(&self, deadline: Instant) -> Result<Stream, String> {
+        timeout_at(deadline, self.backoff.wait()).await.map_err(|_| HANDSHAKE_TIMED_OUT)?;
         let end = deadline.min(Instant::now() + DIAL_TIMEOUT);
         match self.connector.find(&self.host, self.port, end).await {
             Ok(addresses) => self.stream_to(&self.in_order(addresses), end).await,
@@ -352,11 +357,19 @@ impl Endpoint {
 
     async fn stream_to(&self, addresses: &[SocketAddr], end: Instant) -> Result<Stream, String> {
         let within = end.saturating_duration_since(Instant::now()) / 2;
+        let began = OnceLock::new();
         let connecting =
-            self.connector.connect_to(addresses, within.min(ALL_ADDRESSES_TRIED_AFTER), &self.host);
-        match timeout_at(end, connecting).await {
-            Ok(connected) => connected.map_err(|error| format!("cannot connect: {error}")),
-            Err(_) => Err("cannot connect: timed out".to_owned()),
+            self.connector.connect_to(addresses, within.min(ALL_ADDRESSES_TRIED_AFTER), &self.host, &began);
+        match (timeout_at(end, connecting).await, began.get()) {
+            (Ok(connected), _) => {
+                self.backoff.reset();
+                connected.map_err(|error| format!("cannot connect: {error}"))
+            }
+            (Err(_), Some(began)) => {
+                self.backoff.record_timeout(*began);
+                Err(HANDSHAKE_TIMED_OUT.to_owned())
+            }
+            (Err(_), None) => Err("cannot connect: timed out".to_owned()),
         }
     }
 

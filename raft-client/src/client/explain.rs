@@ -5,9 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use serde::Deserialize as _;
+use serde_json::Value;
 use tokio::time::Instant;
 
-use super::{Client, ClientError, Explanation, Member, NodeView, Observations, Status, Verdict};
+use super::{
+    Client, ClientError, Explanation, Member, NodeView, Observations, Status, Verdict, spawn_all, wire,
+};
 
 /// How long the other nodes may take once one has responded. The addresses that members use among themselves
 /// may be unreachable from here.
@@ -23,6 +27,9 @@ pub struct ClusterStatus {
     pub endpoints: Vec<NodeView>,
     /// The members that are not among them.
     pub other_members: Vec<NodeView>,
+    /// The complete responses by address. [`Status`] is released, and cannot gain fields.
+    #[doc(hidden)]
+    pub documents: BTreeMap<String, Value>,
 }
 
 impl ClusterStatus {
@@ -75,7 +82,9 @@ impl ClusterStatus {
 impl Client {
     /// Asks all endpoints for their status, and then the other members, which get at most two seconds.
     pub async fn cluster_status(&self) -> ClusterStatus {
-        let mut cluster = ClusterStatus { endpoints: self.status_of_all().await, other_members: Vec::new() };
+        let mut documents = BTreeMap::new();
+        let endpoints = self.collect_statuses(&Vec::from_iter(self.endpoints()), &mut documents).await;
+        let cluster = ClusterStatus { endpoints, other_members: Vec::new(), documents: BTreeMap::new() };
         let mut missing = Vec::new();
         for Member { node_id, address, .. } in cluster.observations().members() {
             if !address.is_empty()
@@ -86,8 +95,29 @@ impl Client {
             }
         }
         let client = self.with_timeout(self.timeout.min(OTHER_NODES_TIMEOUT));
-        cluster.other_members = client.status_at(&missing).await;
-        cluster
+        let other_members = client.collect_statuses(&missing, &mut documents).await;
+        ClusterStatus { other_members, documents, ..cluster }
+    }
+
+    /// As [`Client::status_at`], and adds the complete responses to `documents`.
+    pub(super) async fn collect_statuses(
+        &self,
+        addresses: &[&str],
+        documents: &mut BTreeMap<String, Value>,
+    ) -> Vec<NodeView> {
+        let requests = addresses.iter().map(|&address| {
+            let (client, endpoint) = (self.clone(), address.to_owned());
+            async move { (client.report_of_member::<Value>(&endpoint, "/api/status").await, endpoint) }
+        });
+        let views = spawn_all(requests.collect()).await.into_iter().map(|(response, endpoint)| {
+            let status = response.and_then(|document| {
+                let status = Status::deserialize(&document);
+                documents.insert(endpoint.clone(), document);
+                status.map_err(|error| wire::unreadable(&endpoint, error))
+            });
+            NodeView { endpoint, status }
+        });
+        views.collect()
     }
 
     /// Checks that the statuses are from one cluster, so that a verdict on them means something.

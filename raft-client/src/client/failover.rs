@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::api_request::ApiRequest;
 use super::classification::{AttemptOutcome, classify_response, is_no_leader, is_outcome, refusal};
-use super::connection::{ApiResponse, Connection, Endpoint, TransportError};
+use super::connection::{ApiResponse, Connection, DIAL_TIMEOUT, Endpoint, TransportError};
 use super::endpoints::Endpoints;
 use super::error::ClientError;
 use super::liveness::{NodeHealth, with_stall_callback};
@@ -186,7 +186,7 @@ impl FailoverCall<'_> {
         let FailoverCall { request, retry, .. } = *self;
         let position = slot.position;
         let endpoint = &retry.endpoints[position];
-        let end = retry.attempt_end();
+        let mut end = retry.attempt_end();
         let pool = endpoint.pools.current();
         let _in_flight = pool.begin();
         let mut may_multiplex = request.may_multiplex();
@@ -194,10 +194,18 @@ impl FailoverCall<'_> {
             let began = Instant::now();
             let was_pooled = pool.is_connected();
             let connection = {
-                let connection = pin!(endpoint.connection_for(&pool, request, may_multiplex, end));
+                // Restarting a slow TLS handshake would only add to the node's load.
+                let limit = if endpoint.has_tls() { retry.deadline } else { end };
+                let connection = pin!(endpoint.connection_for(&pool, request, may_multiplex, limit));
                 let late = pin!(sleep(retry.hedge_delay));
                 with_stall_callback(connection, late, || retry.mark_stalled()).await
             };
+            // After a slow handshake, the call is hedged already. A health check or an early timeout would
+            // only cause further handshakes.
+            let was_slow = endpoint.has_tls() && Instant::now() >= end.min(began + retry.hedge_delay);
+            if was_slow && connection.is_ok() {
+                end = end.max(retry.deadline.min(Instant::now() + DIAL_TIMEOUT));
+            }
             // If this request is what ends the connection, it does so only once.
             may_multiplex = false;
             let peer = connection.as_ref().ok().and_then(Connection::peer);
@@ -212,7 +220,8 @@ impl FailoverCall<'_> {
                 Ok(connection) => {
                     let _sent = retry.send();
                     let exchange = pin!(connection.exchange(endpoint, request, end));
-                    let hangs = pin!(retry.hangs(&self.endpoints.background, endpoint, &peer));
+                    let checked = peer.filter(|_| !was_slow);
+                    let hangs = pin!(retry.hangs(&self.endpoints.background, endpoint, &checked));
                     let notice = || {
                         endpoint.avoid(peer);
                         retry.mark_stalled();

@@ -18,6 +18,7 @@ mod endpoints;
 mod error;
 mod explain;
 mod failover;
+mod handshake_backoff;
 mod history;
 #[cfg(feature = "etcd")]
 #[doc(hidden)]
@@ -71,7 +72,9 @@ pub use object_repair::RepairedObject;
 pub use probe::{Probe, ProbeError};
 #[doc(hidden)]
 pub use proxy::ProxyRequest;
-pub use reports::{Explanation, Health, Member, Object, Peer, Reason, StateMachine, Status};
+pub use reports::{
+    Explanation, Health, Member, Object, ObjectReadiness, Peer, Readiness, Reason, StateMachine, Status,
+};
 pub use tokens::{CreatedToken, KnownToken, NewToken, RevokedToken, Tokens};
 #[doc(hidden)]
 pub use verdict::Observations;
@@ -492,14 +495,7 @@ impl Client {
     /// Asks the nodes at these addresses for their status, concurrently. They need not be endpoints, and
     /// receive this client's credentials, so pass only addresses of members.
     pub async fn status_at(&self, addresses: &[&str]) -> Vec<NodeView> {
-        let requests = addresses.iter().map(|&address| {
-            let (client, endpoint) = (self.clone(), address.to_owned());
-            async move {
-                let status = client.report_of_member(&endpoint, "/api/status").await;
-                NodeView { endpoint, status }
-            }
-        });
-        spawn_all(requests.collect()).await
+        self.collect_statuses(addresses, &mut Default::default()).await
     }
 
     async fn report_of_member<T: DeserializeOwned>(

@@ -30,8 +30,8 @@ const MIN_READ_CAPACITY: usize = 4 << 10;
 /// requests while the rest are delivered. The number doubles until no response waits, because other tasks of
 /// the program may run in between.
 const INITIAL_DELIVERY_BATCH: usize = 8;
-/// The maximum number of headers in the upgrade response.
-const MAX_HEADERS: usize = 32;
+/// The maximum number of headers in the upgrade response, as in the responses that hyper parses.
+const MAX_HEADERS: usize = 100;
 
 type CallResult = Result<ApiResponse, TransportError>;
 

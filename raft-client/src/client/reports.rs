@@ -73,6 +73,33 @@ pub struct Status {
     pub peers: BTreeMap<String, Peer>,
 }
 
+/// A node's progress after a start or a deployment: `readiness` in `GET /api/status`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Readiness {
+    /// Whether the node has caught up with a leader, the next two fields are true, no object is starting, and
+    /// no migration is due or running.
+    pub complete: bool,
+    /// Whether the node expects no further increase of the cluster version.
+    pub cluster_version_raised: bool,
+    /// Whether the node has its final role in a committed configuration, and has that on its disk.
+    pub configuration_durable: bool,
+    /// The objects by name.
+    pub objects: BTreeMap<String, ObjectReadiness>,
+}
+
+/// The progress of a node's replica of an object.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct ObjectReadiness {
+    /// The state of its migration: `due`, `running`, `failed`, `done` or `held`.
+    pub migration: String,
+    /// Whether a program should wait before its first call, because of a replay or a migration.
+    pub starting: bool,
+}
+
 /// The size of the store and its limits: `GET /api/quota`.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default, Deserialize)]

@@ -272,11 +272,15 @@ pub(super) struct Backoff {
 impl Backoff {
     pub(super) fn next(&mut self) -> Duration {
         self.rounds = (self.rounds + 1).min(16);
-        let max = (Duration::from_millis(10) * (1 << self.rounds)).min(MAX_BACKOFF);
-        // Without random numbers, all clients pause for the same time. That is slower, but not wrong.
-        let share = getrandom::u32().unwrap_or(u32::MAX) % 1000;
-        max / 2 + max * share / 2000
+        with_jitter((Duration::from_millis(10) * (1 << self.rounds)).min(MAX_BACKOFF))
     }
+}
+
+/// Returns a random duration between half of `max` and `max`.
+pub(super) fn with_jitter(max: Duration) -> Duration {
+    // Without random numbers, all clients pause for the same time. That is slower, but not wrong.
+    let share = getrandom::u32().unwrap_or(u32::MAX) % 1000;
+    max / 2 + max * share / 2000
 }
 
 #[cfg(test)]

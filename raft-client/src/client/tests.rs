@@ -204,6 +204,7 @@ async fn unused_address() -> String {
     listener.local_addr().unwrap().to_string()
 }
 
+mod capacities;
 mod partitioned;
 mod rejections;
 mod sessions;

@@ -215,7 +215,7 @@ pub(super) fn report<'a, T: Deserialize<'a>>(response: &'a ApiResponse) -> Resul
     serde_json::from_slice(&response.body).map_err(|error| unreadable(&response.endpoint, error))
 }
 
-fn unreadable(endpoint: &str, error: impl std::fmt::Display) -> ClientError {
+pub(super) fn unreadable(endpoint: &str, error: impl std::fmt::Display) -> ClientError {
     let detail = format!("its response cannot be parsed: {error}");
     ClientError::Protocol { endpoint: endpoint.to_owned(), detail }
 }

@@ -86,10 +86,12 @@ mod tests {
             sizes.lock().push(leases.len());
             ready(Ok(leases.into_iter().filter(|lease| lease.0 % 2 == 0).collect()))
         };
-        let results = join_all((0..1500).map(|id| batcher.renew(LeaseId(id), TIMEOUT, send))).await;
-        assert_eq!(results, (0..1500).map(|id| Ok(id % 2 == 0)).collect::<Vec<_>>());
-        sizes.lock().sort_unstable();
-        assert_eq!(*sizes.lock(), [500, MAX_BATCH]);
+        for (count, expected) in [(999, &[999][..]), (1000, &[MAX_BATCH]), (1001, &[1, MAX_BATCH])] {
+            let results = join_all((0..count).map(|id| batcher.renew(LeaseId(id), TIMEOUT, send))).await;
+            assert_eq!(results, (0..count).map(|id| Ok(id % 2 == 0)).collect::<Vec<_>>());
+            sizes.lock().sort_unstable();
+            assert_eq!(std::mem::take(&mut *sizes.lock()), expected);
+        }
     }
 
     #[tokio::test(start_paused = true)]

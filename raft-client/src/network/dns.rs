@@ -166,4 +166,15 @@ mod tests {
             assert!(began.elapsed() < 2 * REFRESH_TIMEOUT);
         }
     }
+
+    #[test]
+    fn the_number_of_known_names_is_bounded() {
+        let mut names = Names::default();
+        for count in 1..=MAX_KNOWN_NAMES + 1 {
+            let (_, lookup) = watch::channel(Some((Instant::now(), Ok(Vec::new()))));
+            names.lookups = [((count.to_string(), 1), lookup)].into();
+            names.collect_results();
+            assert_eq!(names.known.len(), count.min(MAX_KNOWN_NAMES));
+        }
+    }
 }

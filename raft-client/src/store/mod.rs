@@ -37,6 +37,7 @@ use serde::de::DeserializeOwned;
 pub use crate::api::{
     Changed, Changes, Consistency, Deleted, Item, KeyValue, Keys, Request, Value, WatchRequest, Written,
 };
+use crate::client::Readiness;
 use crate::client::json::deserialize;
 use crate::failure::Failure;
 use backend::{Backend, MAX_TIMEOUT, Options};
@@ -145,6 +146,12 @@ impl Store {
     #[doc(hidden)]
     pub async fn keys(&self, prefix: &str) -> Result<Vec<String>, Failure> {
         self.backend.keys(prefix, self.options).await
+    }
+
+    /// Returns the readiness of the embedded node, or of the first endpoint that responds. It is `None` for
+    /// nodes before release 0.7.0.
+    pub async fn readiness(&self) -> Result<Option<Readiness>, Failure> {
+        http::responses::field(&self.status_json().await?.into(), "readiness")
     }
 
     /// Returns the document of `GET /api/status`.

@@ -70,13 +70,17 @@ impl Node {
         NodeBuilder { config, options }: NodeBuilder,
         machines: MachineSet,
     ) -> Result<Node, StartError> {
-        let runtime = tokio::runtime::Handle::try_current().ok();
+        let callers_runtime = tokio::runtime::Handle::try_current();
         // Use another thread to write files: the caller's thread may get SIGXFSZ when a file is too large.
         let thread = threads::spawn("raft-open", move || {
-            // The objects' threads inherit the caller's runtime.
-            let _context = runtime.as_ref().map(tokio::runtime::Handle::enter);
+            let opening = raft_fork::ForkGuard::begin();
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+            drop(opening);
+            // The objects' threads inherit this, so that they can spawn tasks.
+            let objects_runtime = callers_runtime.unwrap_or_else(|_| runtime.handle().clone());
+            let _context = objects_runtime.enter();
             let id = config.node_id.clone();
-            threads::inside(&id, || start_here(tasks, config, &options, machines))
+            threads::inside(&id, || start_here(runtime, tasks, config, &options, machines))
         })?;
         thread.join().unwrap_or_else(|panic| resume_unwind(panic))
     }
@@ -101,6 +105,7 @@ fn complete(
 }
 
 fn start_here(
+    runtime: Runtime,
     tasks: NodeTasks,
     mut config: Config,
     server: &ServerOptions,
@@ -167,7 +172,7 @@ fn start_here(
     let node = Node { shared: Arc::new(shared), caller: Caller::Member };
     let parts =
         ThreadState { node: node.clone(), replica, recorder, disk, completions, inbox, listeners, lifecycle };
-    *node.shared.thread.lock() = Some(spawn(parts, tasks, end)?);
+    *node.shared.thread.lock() = Some(spawn(runtime, parts, tasks, end)?);
     Ok(node)
 }
 
@@ -231,11 +236,15 @@ fn machine_notifier(inbox: &mpsc::Sender<Input>) -> impl Fn(MachineEvent) + Send
 }
 
 /// Runs the node in its own thread, which drops `end` at its end.
-fn spawn(parts: ThreadState, tasks: NodeTasks, end: watch::Sender<()>) -> Result<JoinHandle<()>, StartError> {
+fn spawn(
+    runtime: Runtime,
+    parts: ThreadState,
+    tasks: NodeTasks,
+    end: watch::Sender<()>,
+) -> Result<JoinHandle<()>, StartError> {
     let lifecycle = parts.lifecycle.clone();
     let saved = parts.node.shared.saved.clone();
     request_precise_timers();
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let thread = threads::spawn_inside("raft-node", move || {
         // Report a panic to the node's clients as a failure, instead of ending the host's process.
         match catch_unwind(AssertUnwindSafe(|| runtime.block_on(run(parts, tasks)))) {

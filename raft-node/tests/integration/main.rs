@@ -10,4 +10,5 @@ mod features;
 mod http;
 mod json;
 mod lock;
+mod startup;
 mod store;

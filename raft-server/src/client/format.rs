@@ -204,7 +204,13 @@ pub(super) fn status(cluster: &ClusterStatus, is_one_cluster: bool, output: Outp
         OutputFormat::Text => table_and_notes(&[views, others].concat()).0.into_bytes(),
         OutputFormat::Json => {
             let entry = |NodeView { endpoint, status }: &NodeView| match status {
-                Ok(status) => json!({ "endpoint": endpoint, "status": status }),
+                Ok(status) => {
+                    // The typed status has defaults for the fields that older nodes lack.
+                    let mut status = json!(status);
+                    let sent = cluster.documents.get(endpoint).and_then(|document| document.as_object());
+                    sent.into_iter().flatten().for_each(|(name, value)| status[name] = value.clone());
+                    json!({ "endpoint": endpoint, "status": status })
+                }
                 Err(error) => json!({ "endpoint": endpoint, "error": error.to_string() }),
             };
             let entries = |views: &[NodeView]| views.iter().map(entry).collect::<Vec<_>>();

@@ -372,4 +372,16 @@ mod tests {
         let items = [item("first", 2, 2, 1), item("lost", 3, 3, 2), item("next", 4, 4, 3)];
         assert_eq!(planned(&known, &items), ["-lost -next", "lost", "next"]);
     }
+
+    #[test]
+    fn a_transaction_may_have_the_maximum_of_writes_and_bytes() {
+        let batched = |writes: &[Write]| first_batch(&KeyIndex::new(), writes).len();
+        for count in MAX_BATCH_WRITES - 1..=MAX_BATCH_WRITES + 1 {
+            let writes = Vec::from_iter((0..count).map(|key| Write::Delete(key.to_string().into())));
+            assert_eq!(batched(&writes), count.min(MAX_BATCH_WRITES));
+        }
+        let pair = |bytes: usize| [1, bytes - 1].map(|length| Write::Delete(vec![0; length].into()));
+        let sizes = [MAX_BATCH_BYTES - 1, MAX_BATCH_BYTES, MAX_BATCH_BYTES + 1];
+        assert_eq!(sizes.map(|bytes| batched(&pair(bytes))), [2, 2, 1]);
+    }
 }

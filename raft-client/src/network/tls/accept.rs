@@ -10,10 +10,11 @@ use raft_core::types::NodeId;
 use raft_fork::sync::Mutex;
 use rustls::pki_types::CertificateDer;
 use tokio::net::TcpStream;
-use tokio_rustls::{TlsAcceptor, TlsStream};
+use tokio_rustls::{LazyConfigAcceptor, TlsStream};
 
 use super::diagnostics::{describe_certificate_error, tls_error};
 use super::files::{ConfigReloader, NodeTlsConfig, RELOAD_INTERVAL};
+use super::handshake_queue::HandshakeQueue;
 use super::identity::{common_name, covers_host, nodes_in};
 use super::settings::TlsMode;
 use super::stream::{Stream, Unvectored};
@@ -38,6 +39,7 @@ pub struct Acceptor {
     mode: TlsMode,
     /// When a rejected certificate was last logged.
     rejection_logged: Mutex<Option<Instant>>,
+    handshakes: HandshakeQueue,
 }
 
 /// The result of accepting a connection.
@@ -101,7 +103,7 @@ impl Caller {
 
 impl Acceptor {
     pub(super) fn new(files: Option<Arc<ConfigReloader<NodeTlsConfig>>>, mode: TlsMode) -> Acceptor {
-        Acceptor { files, mode, rejection_logged: Mutex::default() }
+        Acceptor { files, mode, ..Acceptor::default() }
     }
 
     /// Returns when the node's certificate or that of its CA expires, in seconds since 1970. `None` without
@@ -156,10 +158,13 @@ impl Acceptor {
             });
         }
         let callers = files.latest().await;
-        let config = if prefers_http2 { &callers.server } else { &callers.http1_server };
         let address = stream.peer_addr()?;
-        let accepted = TlsAcceptor::from(Arc::clone(config)).accept(Unvectored(stream)).await;
-        let stream = accepted.inspect_err(|error| self.log_rejection(address, error, callers.ca()))?;
+        let accepted = Box::pin(async {
+            let hello = LazyConfigAcceptor::new(Default::default(), Unvectored(stream)).await?;
+            let config = callers.servers.select(&hello.client_hello(), prefers_http2);
+            self.handshakes.respond(hello, config).await?.await
+        });
+        let stream = accepted.await.inspect_err(|error| self.log_rejection(address, error, callers.ca()))?;
         callers.check_resumed(stream.get_ref().1).map_err(io::Error::other)?;
         let caller = Caller::of(stream.get_ref().1.peer_certificates().unwrap_or_default(), &callers);
         Ok(Accepted::Stream(Stream::Tls(Box::new(TlsStream::Server(stream))), caller))

@@ -2,7 +2,7 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use raft_core::types::NodeId;
@@ -22,6 +22,8 @@ use crate::network::sockets;
 
 const LOG_TARGET: &str = "raft_node::network::tls::dial";
 
+/// The server name in a member's ClientHello. No certificate is checked against it.
+pub(super) const MEMBER_SERVER_NAME: &str = "member";
 /// How long nodes wait for the addresses of a host.
 const DNS_TIMEOUT: Duration = Duration::from_millis(900);
 /// How long nodes wait for a TCP connection, which takes one round trip. A new attempt finds a healed network
@@ -96,7 +98,7 @@ impl Connector {
     }
 
     /// As [`Connector::connect`], at the first of these addresses that responds. All have been tried after
-    /// `within`.
+    /// `within`. Sets `handshake_began` when the first TCP connection is open.
     ///
     /// # Errors
     /// As [`Connector::connect`].
@@ -105,8 +107,13 @@ impl Connector {
         addresses: &[SocketAddr],
         within: Duration,
         host: &str,
+        handshake_began: &OnceLock<Instant>,
     ) -> io::Result<Stream> {
-        let connect = |address| async move { self.secure(open(address).await?, address, host, None).await };
+        let connect = |address| async move {
+            let stream = open(address).await?;
+            handshake_began.get_or_init(Instant::now);
+            self.secure(stream, address, host, None).await
+        };
         sockets::connect(addresses, within, connect).await
     }
 
@@ -128,8 +135,7 @@ impl Connector {
             }
             Security::Member { files, or_plain } => {
                 let files = files.latest().await;
-                // The certificate is not checked against this name.
-                let name = ServerName::try_from("member").map_err(io::Error::other)?;
+                let name = ServerName::try_from(MEMBER_SERVER_NAME).map_err(io::Error::other)?;
                 let advice = TlsAdvice { unknown_ca: "", ..self.advice };
                 let server = node.map_or(host, NodeId::as_str);
                 let secured = match handshake(&files.client, stream, name).await {

@@ -22,6 +22,7 @@ use super::diagnostics;
 use super::expiry::{self, Validity};
 use super::identity::{MemberVerifier, covers_host, name_of_node, nodes_in};
 use super::pem::{certificates, private_key};
+use super::server_configs::ServerConfigs;
 use super::settings::{ClientTls, IdentityRules, Tls};
 use crate::system::text::{shown_path, trim_path, variable};
 use crate::system::threads::spawn_inside;
@@ -289,9 +290,7 @@ fn stamps(files: &[PathBuf]) -> Vec<Option<ChangeStamp>> {
 
 /// A node's TLS configurations: as a server, and as a client of other members.
 pub(super) struct NodeTlsConfig {
-    pub(super) server: Arc<ServerConfig>,
-    /// As `server`, but prefers HTTP/1.1 in ALPN.
-    pub(super) http1_server: Arc<ServerConfig>,
+    pub(super) servers: ServerConfigs,
     pub(super) client: Arc<ClientConfig>,
     /// What expires first: the node's certificate or that of its CA. The path is that of its file.
     pub(super) first_expiry: Option<(Validity, PathBuf)>,
@@ -322,17 +321,13 @@ impl NodeTlsConfig {
         let key = private_key(&tls.key)?;
         check_owner(&chain[0], tls, node, rules)?;
         let unusable = |error| unusable(&tls.cert, &tls.key, &error);
-        let mut server = ServerConfig::builder_with_provider(Arc::clone(&provider))
-            .with_safe_default_protocol_versions()
-            .and_then(|config| {
-                let config = config.with_client_cert_verifier(Arc::clone(&callers));
-                config.with_single_cert(chain.clone(), key.clone_key())
-            })
-            .map_err(unusable)?;
-        // The server's order decides.
-        server.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
-        let mut http1_server = server.clone();
-        http1_server.alpn_protocols.reverse();
+        let servers = ServerConfigs::new(&provider, |provider| {
+            ServerConfig::builder_with_provider(provider)
+                .with_safe_default_protocol_versions()?
+                .with_client_cert_verifier(Arc::clone(&callers))
+                .with_single_cert(chain.clone(), key.clone_key())
+        })
+        .map_err(unusable)?;
         let client = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .and_then(|config| {
@@ -351,8 +346,7 @@ impl NodeTlsConfig {
             first_expiry.filter_map(|(chain, file)| Some((Validity::of_chain(chain?)?, file.clone())));
         let first_expiry = first_expiry.min_by_key(|(validity, _)| validity.end);
         Ok(NodeTlsConfig {
-            server: Arc::new(server),
-            http1_server: Arc::new(http1_server),
+            servers,
             client: Arc::new(client),
             first_expiry,
             chain,
@@ -516,8 +510,7 @@ pub(super) fn load_client_config(tls: &ClientTls) -> Result<ConfigReloader<Clien
 }
 
 /// Returns the crypto provider of nodes and clients. They agree on the first key exchange group that the
-/// caller names. The default order begins with one that takes milliseconds, in which the replica's thread
-/// does nothing else.
+/// caller names. The default order begins with one that takes milliseconds.
 #[expect(deprecated, reason = "the other provider takes minutes to compile")]
 fn provider() -> Arc<CryptoProvider> {
     let kx_groups = vec![kx_group::X25519, kx_group::SECP256R1, kx_group::SECP384R1];

@@ -12,8 +12,10 @@ mod diagnostics;
 mod dial;
 mod expiry;
 mod files;
+mod handshake_queue;
 mod identity;
 mod pem;
+mod server_configs;
 mod settings;
 mod stream;
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! The backend of a client, which uses the HTTP API.
 
 mod requests;
-mod responses;
+pub(super) mod responses;
 
 use std::sync::Arc;
 use std::time::Duration;

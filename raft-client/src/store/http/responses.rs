@@ -48,7 +48,7 @@ impl<'a> Object<'a> {
     }
 }
 
-pub(super) fn field<'a, T: Deserialize<'a>>(body: &'a Bytes, name: &str) -> Result<T, Failure> {
+pub(in crate::store) fn field<'a, T: Deserialize<'a>>(body: &'a Bytes, name: &str) -> Result<T, Failure> {
     Object::of(body)?.get(name)
 }
 

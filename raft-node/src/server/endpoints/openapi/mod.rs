@@ -84,6 +84,7 @@ mod tests {
     use std::collections::{BTreeMap, BTreeSet};
     use std::time::{Duration, Instant};
 
+    use raft_core::replica::MigrationState;
     use raft_core::replica::{Refused, Reply, SnapshotPart, SnapshotProgress};
     use raft_core::types::{ClusterId, Level, LogIndex, NodeId, StateHash, Term};
     use serde::Serialize;
@@ -92,7 +93,7 @@ mod tests {
 
     use super::*;
     use crate::api::metrics::NodeMetrics;
-    use crate::api::readiness::StatusReport;
+    use crate::api::readiness::{ObjectReadiness, StatusReport};
     use crate::client;
     use crate::node::watchers::WatchMetrics;
     use crate::node::{
@@ -293,7 +294,11 @@ mod tests {
     #[test]
     fn clients_read_all_that_nodes_report() {
         let diverged = Status { failed: Some("x".into()), diverged_index: Some(LogIndex(64)), ..status() };
-        is_read::<client::Status>(diverged);
+        let object = ObjectReadiness { migration: MigrationState::Due, starting: true };
+        let readiness = Readiness { objects: [("a".to_owned(), object)].into(), ..Readiness::default() };
+        let mut document = serde_json::to_value(StatusReport { status: diverged, readiness }).unwrap();
+        is_read::<client::Readiness>(document.as_object_mut().unwrap().remove("readiness"));
+        is_read::<client::Status>(document);
         is_read::<client::Explanation>(explanation());
     }
 
