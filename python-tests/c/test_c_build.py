@@ -167,6 +167,12 @@ def test_installation_paths(tmp_path: Path) -> None:
     assert not other.lib.exists()
 
 
+def test_no_static_needs_no_static_library(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    (tmp_path / "libraft.so").write_text("shared")
+    monkeypatch.setenv("BUILT", str(tmp_path))
+    assert install(tmp_path / "prefix", "--no-static").library.read_text() == "shared"
+
+
 def test_the_installer_refuses_what_it_cannot_use() -> None:
     command = REPOSITORY / "raft-ffi/install"
     for arguments in (["--prefix", "not/absolute"], ["--nonsense"]):

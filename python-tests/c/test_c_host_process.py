@@ -8,7 +8,7 @@ import time
 from pathlib import Path
 
 import pytest
-from raft_harness import TIMEOUT, MakeCluster, eventually
+from raft_harness import TIMEOUT, Cluster, MakeCluster, eventually
 from raft_harness.c_toolchain import prefix, run
 from raft_harness.libraft import STATUS, Library
 from raft_harness.ports import free_ports
@@ -111,3 +111,10 @@ def test_dlclose_keeps_the_library_loaded() -> None:
         "print(ctypes.CDLL(sys.argv[1], os.RTLD_NOLOAD).raft_abi_version())"
     )
     assert run(sys.executable, "-c", script, prefix().library) == "1\n"
+
+
+def test_a_child_that_closes_all_descriptors_keeps_its_sockets(
+    shared_cluster: Cluster, tmp_path: Path
+) -> None:
+    program = prefix().compile(PYTHON_TESTS / "data/daemon_child.c", tmp_path / "program", "cc", "-std=gnu11")
+    run(program, shared_cluster.endpoints)

@@ -1,4 +1,4 @@
-"""A fork at a moment when the module's threads use the interpreter."""
+"""A fork at a moment when the module's threads use the interpreter, and the descriptors of the child."""
 
 import pytest
 from raft_harness.preload import library
@@ -62,5 +62,39 @@ with solo():
     hangs.wait()
     print(fork(int))
     ends.set()
+""")
+    assert done.stdout == "0\n", done.stderr
+
+
+def test_a_child_that_closes_all_descriptors_keeps_its_sockets() -> None:
+    done = run(f"""{FORK}
+import asyncio, gc, socket
+def use(client):
+    with Lock(client, "job", ttl=60), client.watch(key="k") as watch:
+        client.set("k", os.getpid())
+        assert watch.next(TIMEOUT).value == os.getpid()
+async def read(client):
+    assert await client.get("k") == os.getpid()
+def daemon():
+    os.closerange(3, 1024)
+    ends = [end for _ in range(40) for end in socket.socketpair()]
+    for end in ends:
+        end.setblocking(False)
+        end.send(b"reply")
+    for client in (RaftClient([address], timeout=TIMEOUT), inherited):
+        with client:
+            use(client)
+    asyncio.run(read(awaited))
+    garbage.clear()
+    gc.collect()
+    assert [end.recv(9) for end in ends] == [b"reply"] * 80
+with solo() as node:
+    address = node.address
+    inherited, awaited = RaftClient([address], timeout=TIMEOUT), AsyncRaftClient([address], timeout=TIMEOUT)
+    use(inherited)
+    asyncio.run(read(awaited))
+    # An event loop of the parent can hold the last reference to such a queue.
+    garbage = [inherited.watch("k"), inherited.lease(60), raft_py._native.Results()]
+    print(fork(daemon))
 """)
     assert done.stdout == "0\n", done.stderr

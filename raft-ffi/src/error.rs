@@ -135,7 +135,8 @@ fn forget(payload: Box<dyn Any + Send>) {
 /// does not return RAFT_OK. Successful calls and calls that free something do not change it, so it may be
 /// read after cleaning up.
 ///
-/// Threads: any, at any time; each thread has its own message.
+/// Threads: any, at any time; each thread has its own message. If tasks can change threads, as goroutines
+/// do, pin the thread from the call until the results of all raft_last_error functions are copied.
 #[unsafe(no_mangle)]
 pub extern "C" fn raft_last_error_message() -> *const c_char {
     recorded(|last| Some(last.message.as_ptr())).unwrap_or(NO_ERROR_YET.as_ptr())

@@ -8,6 +8,7 @@ use futures_util::future::{AbortHandle, BoxFuture, abortable};
 use pyo3::exceptions::PyException;
 use pyo3::intern;
 use pyo3::prelude::*;
+use raft_node::blocking::wait::ProcessLocal;
 use raft_node::blocking::{Failure, Mailbox};
 
 use crate::errors::to_py_err;
@@ -17,7 +18,7 @@ type ToPyResult = Box<dyn FnOnce(Python<'_>) -> PyResult<Py<PyAny>> + Send>;
 
 /// The results for one event loop. The loop watches `fileno`, and then calls `settle`.
 #[pyclass(frozen, name = "Results", module = "raft_py._native")]
-pub(crate) struct CompletionQueue(Arc<Completions>);
+pub(crate) struct CompletionQueue(Arc<ProcessLocal<Completions>>);
 
 /// The results that the event loop has not taken, each with its future.
 type Completions = Mailbox<(Py<PyAny>, ToPyResult)>;
@@ -65,7 +66,8 @@ impl CompletionQueue {
 impl CompletionQueue {
     #[new]
     fn new(py: Python<'_>) -> PyResult<CompletionQueue> {
-        Ok(CompletionQueue(Arc::new(Mailbox::new().map_err(|failure| to_py_err(py, failure))?)))
+        let mailbox = Mailbox::new().map_err(|failure| to_py_err(py, failure))?;
+        Ok(CompletionQueue(Arc::new(ProcessLocal::new(mailbox))))
     }
 
     fn fileno(&self) -> i64 {

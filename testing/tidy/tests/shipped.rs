@@ -7,7 +7,7 @@ use std::process::Command;
 const SHIPPED_BUILDS: [&[&str]; 4] =
     [&["-p", "raft-server"], &["-p", "raft-ffi"], &["-p", "raft-py"], &["--workspace"]];
 
-/// Returns a line for each crate of this repository that cargo would build, with its features.
+/// Returns a line for tokio and each crate of this repository that cargo would build, with its features.
 ///
 /// Cargo may have to download crates for this: no other step of `./test` needs those of the model checker.
 fn features(arguments: &[&str]) -> Vec<String> {
@@ -22,7 +22,10 @@ fn features(arguments: &[&str]) -> Vec<String> {
         .expect("cargo runs");
     assert!(tree.status.success(), "{}", String::from_utf8_lossy(&tree.stderr));
     let tree = String::from_utf8(tree.stdout).expect("names are text");
-    tree.lines().filter(|line| line.starts_with("raft-")).map(str::to_owned).collect()
+    tree.lines()
+        .filter(|line| line.starts_with("raft-") || line.starts_with("tokio v"))
+        .map(str::to_owned)
+        .collect()
 }
 
 /// Returns the lines of one crate. The build must contain it.
@@ -49,6 +52,17 @@ fn nothing_that_ships_can_be_fuzzed_from_within() {
         let lines = features(build);
         assert!(lines.iter().any(|line| line.starts_with("raft-node v")), "{build:?} builds {lines:?}");
         assert!(!lines.iter().any(|line| line.contains("fuzzing")), "{build:?} builds {lines:?}");
+    }
+}
+
+/// With these features, all runtimes share a socket pair, which a forked child may have closed.
+#[cfg(unix)]
+#[test]
+fn no_dependency_gives_tokio_a_process_wide_descriptor() {
+    for build in SHIPPED_BUILDS {
+        for line in features_of("tokio", build) {
+            assert!(!line.contains("signal") && !line.contains("process"), "{build:?} builds {line}");
+        }
     }
 }
 
