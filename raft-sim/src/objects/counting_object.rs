@@ -170,6 +170,13 @@ impl CountingObject {
         }
     }
 
+    /// A real object fails on its own thread, so a migration that has failed no longer occupies it.
+    fn end_failed_migration(&mut self) {
+        if self.submitted_version.is_some() && self.has_failed() {
+            (self.submitted_version, self.thread.speed().done_at) = (None, None);
+        }
+    }
+
     fn handle_requests(&mut self, batch: &[Committed<'_>]) -> Vec<Bytes> {
         let deferred_from = self.rng.between(1, 4);
         let handle = |(position, committed): (u64, &Committed<'_>)| {
@@ -263,6 +270,7 @@ impl StateMachine for CountingObject {
 
     fn time_is(&mut self, now: Time) {
         self.now = now;
+        self.end_failed_migration();
         self.fail_if_invalidated();
     }
 

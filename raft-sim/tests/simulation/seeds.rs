@@ -41,9 +41,11 @@ fn regression_seeds_pass() {
 #[cfg_attr(debug_assertions, ignore = "takes minutes unless optimised: --profile proof")]
 fn seeds_that_failed_with_forced_faults_pass() {
     let both = [Fault::GoneBack, Fault::Wipe];
+    let objects = [Fault::SlowObject, Fault::HungObject, Fault::HungEverywhere];
     for (seed, forced, cause) in [
         (1040, &[Fault::GoneBack, Fault::AddMember][..], "a true report of an upgraded member was ignored"),
         (4050, &[Fault::GoneBack, Fault::AddMember], "the check counted a non-member of an earlier term"),
+        (83_000_107, &objects, "a simulated object stayed busy with a migration in which it had failed"),
         (5_900_006_799, &both, "the stability check began before a pending kill"),
         (6_000_023_962, &both, "a voter ignored a first member that it had not met before a change"),
         (6_000_084_808, &[Fault::GoneBack], "the etcd check did not expect a read within a paused batch"),
