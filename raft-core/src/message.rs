@@ -481,8 +481,8 @@ pub enum ForwardOutcome {
 /// A request that needs a higher level than the cluster has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, thiserror::Error)]
 #[error(
-    "the cluster cannot do this yet: upgrade all members, and start those that are down (the cluster \
-     version is {current}, and this needs {needed})"
+    "the cluster cannot do this yet: start the members that are down, and upgrade any older ones (the \
+     cluster version is {current}, and this needs {needed})"
 )]
 pub struct LevelTooLow {
     /// The level that the request needs.

@@ -25,6 +25,10 @@ pub fn forced_for(bug: Bug) -> &'static [Fault] {
         | Bug::TermIdIgnored
         | Bug::QuorumNotReadmitted
         | Bug::HandshakeReportIgnored
+        | Bug::PeerListNotAsked
+        | Bug::SeparateClusterServes
+        | Bug::GrownMinorityServes
+        | Bug::JoiningFirstMemberIgnored
         | Bug::VoteBeforeHandshakes
         | Bug::EmptyDirectoryOutvoted
         | Bug::ForkedNonMemberObeyed

@@ -153,6 +153,7 @@ pub fn run_forcing(seed: u64, options: &Options, forced: &[Fault]) -> RunResult 
     };
     run_next(&|| World::for_lease_restarts(seed, options), World::run_lease_restarts);
     run_next(&|| World::for_slow_disks(seed, options), World::run_slow_disks);
+    run_next(&|| World::for_priorities(seed, options), World::run_priorities);
     run_next(&|| World::for_disaster(seed, options, forced), World::run_disaster);
     run_next(&|| World::for_procedures(seed, options, forced), World::run_procedures);
     run_next(&|| World::for_comparisons(seed, options, forced), World::run_comparisons);

@@ -25,7 +25,7 @@ const SYNC_SAMPLES: usize = 3;
 /// Sync times are rounded down to a multiple of this, so that fast disks cause no reports.
 const SYNC_STEP_MILLIS: u32 = 25;
 
-/// The minimum election timeout is at least this many times the longest round trip or sync of a voter.
+/// The minimum election timeout is at least this many times the longest round trip or sync of an election.
 const DELAYS_PER_TIMEOUT: u32 = 3;
 /// Longer round trips and syncs are a fault, for which a longer timeout would only delay the failover.
 const MAX_DELAY: Duration = Duration::from_secs(1);
@@ -146,12 +146,29 @@ impl Latency {
         longest_of_voters(members, times)
     }
 
+    /// The sync time that an election may have to wait for. The slowest voters do not count while the faster
+    /// ones that respond have a quorum even without the leader. This server's own time always counts, so that
+    /// it campaigns last if it is slow. So does that of a learner that is to be promoted.
+    fn election_sync_time(&self, members: &Configuration, own: &NodeId) -> Duration {
+        let time = |id: &NodeId| Duration::from_millis(self.sync_millis.get(id).copied().unwrap_or(0).into());
+        let responding = members.voters().filter(|id| *id == own || self.round_trips.contains_key(*id));
+        let mut times: Vec<Duration> = responding.map(time).collect();
+        times.sort_unstable();
+        let quorum = members.voter_count() / 2 + 1;
+        let Some(needed) = times.get(quorum).filter(|_| !members.is_joint()) else {
+            return self.voter_sync_time(members);
+        };
+        let always = self.sync_millis.keys().filter(|id| *id == own || !members.votes(id));
+        longest_of_voters(members, always.map(|id| (id, time(id)))).max(*needed).min(MAX_DELAY)
+    }
+
     /// Derives the election timeouts from the measurements, unless they are fixed.
     #[cold]
-    pub(super) fn adapt(&self, timing: &mut Timing, members: &Configuration) {
+    pub(super) fn adapt(&self, timing: &mut Timing, members: &Configuration, own: &NodeId) {
         let Some(floor) = self.floor else { return };
         let for_stalls = self.recurring_stall().saturating_mul(STALLS_PER_TIMEOUT);
-        let min = (self.voter_round_trip(members).max(self.voter_sync_time(members)) * DELAYS_PER_TIMEOUT)
+        let delay = self.voter_round_trip(members).max(self.election_sync_time(members, own));
+        let min = (delay * DELAYS_PER_TIMEOUT)
             .max(for_stalls.min(MAX_TIMEOUT_FOR_STALLS))
             .max(floor.election_timeout_min);
         // The random range grows too, so that split votes stay rare.
@@ -281,7 +298,7 @@ impl Consensus {
     }
 
     fn adapt_timing(&mut self) {
-        self.latency.adapt(&mut self.timing, self.configurations.current());
+        self.latency.adapt(&mut self.timing, self.configurations.current(), &self.id);
     }
 }
 

@@ -68,6 +68,17 @@ impl Consensus {
         &self.given.advertised
     }
 
+    /// Whether the peer list names a server.
+    pub(super) fn is_listed(&self, id: &NodeId) -> bool {
+        self.given.listed.contains_key(id)
+    }
+
+    /// The listed peers of a sole voter. They may be voters already, if its disk was rolled back.
+    pub(super) fn possible_voters(&self) -> impl Iterator<Item = &NodeId> {
+        let peers = self.given.listed.keys().filter(|id| **id != self.id);
+        peers.filter(|id| self.has_always_voted_alone() && self.expects_as_member(id))
+    }
+
     fn listed_address(&self, id: &NodeId) -> &str {
         self.given.listed.get(id).map_or("", String::as_str)
     }
@@ -92,7 +103,7 @@ impl Consensus {
     pub fn addresses_of(&self, id: &NodeId) -> Vec<String> {
         let introduced = self.admission.introduced().get(id).map(|hello| hello.address.as_str());
         let of_member = [self.address_in_log(id), Some(self.listed_address(id)), introduced];
-        let of_member = of_member.into_iter().flatten().filter(|_| self.configuration().contains(id));
+        let of_member = of_member.into_iter().flatten().filter(|_| self.expects_as_member(id));
         let unlisted = self.unlisted_introduction(id).map(|hello| hello.address.as_str());
         let mut addresses: Vec<String> = Vec::new();
         for address in of_member.chain(unlisted) {
@@ -137,11 +148,12 @@ impl Consensus {
         }
     }
 
-    /// The peers to connect to: the other members, and unlisted members of a newer configuration.
+    /// The peers to connect to: the other members, the listed peers of a sole voter, and unlisted members of
+    /// a newer configuration.
     #[doc(hidden)]
     #[must_use]
     pub fn routes(&self) -> BTreeMap<NodeId, PeerRoute> {
-        let members = self.configuration().members().map(|(id, _)| id);
+        let members = self.configuration().members().map(|(id, _)| id).chain(self.possible_voters());
         let peers = members.chain(self.admission.unlisted().map(|(id, _)| id)).filter(|id| **id != self.id);
         let routes = peers.map(|id| (id.clone(), self.route_to(id)));
         routes.filter(|(_, route)| !route.addresses.is_empty()).collect()

@@ -411,12 +411,13 @@ impl Consensus {
         if let (Some(theirs), Some(yours)) = (self.cluster_id, hello.cluster_id)
             && theirs != yours
         {
+            self.note_other_cluster(from, &hello);
             if !self.configuration().contains(from) {
-                self.admission.note_other_cluster(from, self.now);
                 self.notify(Notice::FormerMember { peer: from.clone(), address: hello.address });
             }
             return self.refuse(from, HelloRejection::OtherCluster { theirs, yours });
         }
+        self.admission.other_clusters.expiries.remove(from);
         self.note_if_awaited(from, &hello);
         self.end_membership_idle();
         // The peer may have added this server as a learner and may be waiting to learn its disk. So this
@@ -451,7 +452,9 @@ impl Consensus {
         let member = self.configuration().member(from).cloned().unwrap_or_default();
         // A server that still reads its snapshot has no configuration either, but it knows its cluster.
         let is_new = hello.configuration_index == LogIndex::ZERO && hello.cluster_id.is_none();
-        let may_be_another = known.is_none() && is_new && !self.knows_first_members();
+        // Witnesses cannot admit a first member that was started to join, so the leader has to.
+        let joins = hello.members.is_empty();
+        let may_be_another = known.is_none() && is_new && (joins || !self.knows_first_members());
         let is_another_disk = differs || hello.is_wiped || may_be_another;
         let address = hello.address.clone();
         let configuration_index = hello.configuration_index;

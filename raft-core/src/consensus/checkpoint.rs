@@ -28,6 +28,8 @@ impl Consensus {
             commit_index: self.commit_index,
             applied: self.applied,
             has_wrong_hash: self.has_wrong_hash,
+            has_objects: self.has_objects,
+            first_leader_commit: self.first_leader_commit,
             startup: self.startup,
             cluster_id: self.cluster_id,
             role: self.role.clone(),

@@ -215,13 +215,13 @@ impl Consensus {
         level: Level,
         disks: &DiskRecords,
     ) {
-        let is_member = self.may_be_the_disk_of(from, shown);
-        if !self.configuration().contains(from) {
-            self.admission.note_if_known_to(from, disks.of(&self.id).is_some());
-        }
         if let Some(lineage) = &disks.lineage {
             self.note_lineage(from, lineage, level);
         }
+        self.note_known_disks(from, disks);
+        let is_member = self.may_be_the_disk_of(from, shown)
+            && !self.is_unconfirmed_member(from)
+            && !self.is_of_other_cluster(from);
         if self.ignores_reports_of(from, is_member) {
             return;
         }

@@ -32,9 +32,10 @@ impl Consensus {
     }
 
     /// The extra time that this server waits before it starts an election. A server with a full disk, or with
-    /// an object that is starting, waits longer, because it should lead only if no other can.
+    /// an object that has not caught up since the start, waits longer: it should lead only if no other can.
     fn election_delay(&self) -> Duration {
-        let is_hindered = self.disk.is_full() || matches!(self.startup, Startup::Objects(_));
+        let is_behind = self.has_objects && Some(self.applied.index) < self.first_leader_commit;
+        let is_hindered = self.disk.is_full() || is_behind || matches!(self.startup, Startup::Objects(_));
         if is_hindered { self.timing.election_timeout_max } else { Duration::ZERO }
     }
 
@@ -219,6 +220,7 @@ impl Consensus {
     pub(crate) fn peer_disconnected(&mut self, peer: &NodeId, process_died: bool) {
         self.connected.remove(peer);
         self.admission.disconnected(peer);
+        self.admission.expire_other_cluster(peer, self.now);
         self.levels.disconnected(peer);
         self.forget_latency_of(peer);
         if !process_died || self.leader() != Some(peer) {

@@ -7,6 +7,13 @@ use crate::notice::role_reason;
 use crate::types::{Applied, LogIndex, NodeId, Term};
 
 impl Consensus {
+    /// The lowest commit index that a leader has sent to this process. It covers all missed entries.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn first_leader_commit(&self) -> Option<LogIndex> {
+        self.first_leader_commit
+    }
+
     /// How far this server has applied the log, for its leader. A server that is starting reports index 0, so
     /// that it is not asked to take over. So does one that knows its state hash to be wrong.
     fn reported_applied(&self) -> Applied {
@@ -47,6 +54,9 @@ impl Consensus {
             return self.conflict(&append);
         }
         let leader_commit = append.leader_commit;
+        if self.first_leader_commit.is_none_or(|first| leader_commit < first) {
+            self.first_leader_commit = Some(leader_commit);
+        }
         let round = append.round;
         let is_heartbeat = append.entries.is_empty();
         let end = LogIndex(append.prev_log_index.0 + append.entries.len() as u64);

@@ -118,6 +118,12 @@ impl Consensus {
         self.cluster_id.is_none() || self.cluster_id == lineage.cluster_id
     }
 
+    /// Whether a peer's last lineage names another cluster than this server's.
+    pub(super) fn is_of_other_cluster(&self, peer: &NodeId) -> bool {
+        let theirs = self.lineages.peers.get(peer).map(|(theirs, _)| theirs);
+        theirs.is_some_and(|theirs| theirs.cluster_id.is_some() && !self.may_be_of_this_cluster(theirs))
+    }
+
     /// Whether a peer has sent a lineage that can be of this cluster. A peer that has not applied its first
     /// entry names no cluster, but its first term identifies one.
     pub(super) fn may_share_cluster_with(&self, peer: &NodeId) -> bool {

@@ -3,7 +3,8 @@
 //! A restored server cannot see that its disk was rolled back. A member that knows tells it, but that
 //! member's next attempt to connect may come after several restored servers have elected a leader. So the
 //! response to each handshake carries a [`DiskReport`], and a server that has just started neither campaigns
-//! nor votes until it has tried to connect to every voter, or follows a leader.
+//! nor votes until it has tried to connect to every voter, or follows a leader. A sole voter tries its peer
+//! list instead.
 //!
 //! A closed port costs no time, and a host without power one connection timeout.
 
@@ -90,6 +91,7 @@ impl Consensus {
         self.handshakes.responded.insert(peer.clone(), Some((address, report.incarnation)));
         if !report.disks.is_empty() {
             self.handle_disk_records((peer, report.incarnation), report.level, &report.disks);
+            self.note_cluster_in_handshake(peer);
         }
     }
 
@@ -108,5 +110,6 @@ impl Consensus {
         // A server that was started without a peer list finds the voters in its snapshot.
         (self.is_waiting_to_be_added() && !self.knows_configuration())
             || self.others().iter().any(|id| self.configuration().votes(id) && is_untried(id))
+            || self.possible_voters().any(is_untried)
     }
 }

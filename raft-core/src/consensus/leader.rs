@@ -304,7 +304,7 @@ impl Consensus {
         let previous = core::mem::replace(&mut progress.last_contact, self.now);
         // The first response of a term takes a whole round trip, which is no stall.
         if progress.answered && self.latency.record_gap(previous, self.now) {
-            self.latency.adapt(&mut self.timing, self.configurations.current());
+            self.latency.adapt(&mut self.timing, self.configurations.current(), &self.id);
         }
         progress.answered = true;
         progress.round = progress.round.max(round.min(leadership.round));

@@ -43,6 +43,9 @@ pub(crate) struct MembershipChanges {
     steady_since: Time,
     /// The voters of higher priority that it tried to transfer leadership to, and how often.
     preferred: BTreeMap<NodeId, u32>,
+    /// What this leader's objects had applied at a recent time. No checkpoint has objects.
+    #[serde(skip)]
+    recently_applied: Option<(LogIndex, Time)>,
     /// The catch-up rounds of learners that are to become voters.
     rounds: BTreeMap<NodeId, CatchUpRound>,
     /// Removed members that still receive the log, and until when.
@@ -352,8 +355,19 @@ impl Consensus {
         }
     }
 
-    /// Transfers leadership to a voter of higher priority that has all committed entries.
+    /// An index that this leader's objects have reached within the last election timeout, if it has objects.
+    /// Under load, no follower ever reports the leader's present index.
+    fn recently_applied(&mut self) -> Option<LogIndex> {
+        let RoleState::Leader(leadership) = &mut self.role else { return None };
+        let recent = &mut leadership.changes.recently_applied;
+        recent.take_if(|(_, at)| *at + self.timing.election_timeout_max < self.now);
+        self.has_objects.then(|| recent.get_or_insert((self.applied.index, self.now)).0)
+    }
+
+    /// Transfers leadership to a voter of higher priority that has all committed entries, and whose objects
+    /// keep up with this leader's.
     fn yield_to_priority(&mut self) {
+        let applied = self.recently_applied().unwrap_or_default();
         let current = self.configuration();
         let own = current.priority_of(&self.id);
         let RoleState::Leader(leadership) = &self.role else { return };
@@ -369,6 +383,7 @@ impl Consensus {
             .members()
             .filter(|(_, member)| member.role == MemberRole::Voter && member.priority > own)
             .filter(|(id, _)| is_due(id) && has_all(id) && self.is_reachable(id) && !self.is_starting(id))
+            .filter(|(id, _)| leadership.ready_index(id) >= applied)
             .max_by_key(|(_, member)| member.priority)
             .map(|(id, _)| id.clone());
         let (Some(id), RoleState::Leader(leadership)) = (preferred, &mut self.role) else { return };

@@ -176,6 +176,12 @@ pub struct Consensus {
     /// Whether objects have diverged, and are not healed yet. No checkpoint has objects.
     #[serde(skip)]
     pub(crate) has_wrong_hash: bool,
+    /// Whether this server has objects, which apply the log at their own pace.
+    #[serde(skip)]
+    pub(crate) has_objects: bool,
+    /// Not recorded, because it affects only servers with objects.
+    #[serde(skip)]
+    first_leader_commit: Option<LogIndex>,
     pub(crate) startup: Startup,
     pub(crate) cluster_id: Option<ClusterId>,
     pub(crate) role: RoleState,
@@ -241,6 +247,8 @@ impl Consensus {
             commit_index: start.commit_index,
             applied: Applied::default(),
             has_wrong_hash: false,
+            has_objects: false,
+            first_leader_commit: None,
             startup: Startup::Done,
             cluster_id: start.cluster_id,
             role: RoleState::Follower(FollowerState::default()),

@@ -72,6 +72,8 @@ impl Consensus {
             commit_index,
             applied: _,
             has_wrong_hash: _,
+            has_objects: _,
+            first_leader_commit: _,
             startup,
             cluster_id,
             role,

@@ -152,6 +152,9 @@ impl Replica {
         if self.reads.fresh.is_empty() && self.reads.round.is_none() && self.reads.asked.is_none() {
             return;
         }
+        if self.consensus.peer_in_competing_cluster().is_some() {
+            return self.refuse_reads();
+        }
         if self.consensus.leads() {
             self.retry_read_index();
             let term = self.consensus.term();
@@ -179,6 +182,18 @@ impl Replica {
         let is_due = asked.map_or(has_new_reads, |asked| asked.next_request_at(has_new_reads) <= self.now);
         if is_due && self.reads.retry_at.is_none() {
             self.request_read_index();
+        }
+    }
+
+    /// Refuses the linearizable reads that have no read index yet.
+    #[cold]
+    fn refuse_reads(&mut self) {
+        self.retry_read_index();
+        self.leave_round();
+        for read in core::mem::take(&mut self.reads.fresh) {
+            if let Read::Client { token, .. } = read {
+                self.respond(token, Reply::Refused(Refused::NoLeader));
+            }
         }
     }
 

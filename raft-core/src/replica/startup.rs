@@ -67,6 +67,7 @@ impl Replica {
     }
 
     pub(super) fn begin_startup(&mut self, rebuilds_history: bool) {
+        self.consensus.has_objects = !self.machine.object_queues.is_empty();
         if self.consensus.commit_index > LogIndex::ZERO {
             self.consensus.startup = Startup::Store(self.consensus.commit_index);
         }

@@ -120,7 +120,9 @@ impl Replica {
     fn route_command(&mut self, token: Token, command: Command) {
         let takes_commands = self.consensus.leads() && !self.consensus.is_transferring();
         let waiting = self.writes.retry_at.is_some();
-        if takes_commands && self.consensus.disk.is_full() {
+        if self.consensus.peer_in_competing_cluster().is_some() {
+            self.respond(token, Reply::Refused(Refused::NoLeader));
+        } else if takes_commands && self.consensus.disk.is_full() {
             self.respond(token, Reply::Refused(Refused::DiskFull));
         } else if takes_commands && let Some(too_low) = self.level_lacking(&command) {
             self.respond(token, Reply::Refused(Refused::LevelTooLow(too_low)));
@@ -230,7 +232,8 @@ impl Replica {
     /// Handles a command that a peer has forwarded.
     pub(super) fn propose_for_peer(&mut self, from: &NodeId, request: RequestId, command: Command) {
         self.consensus.has_clients(from);
-        let outcome = if !self.consensus.leads() || self.consensus.is_transferring() {
+        let is_separate = self.consensus.peer_in_competing_cluster().is_some();
+        let outcome = if !self.consensus.leads() || self.consensus.is_transferring() || is_separate {
             ForwardOutcome::NotLeader
         } else if self.consensus.disk.is_full() {
             ForwardOutcome::DiskFull

@@ -4,9 +4,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use raft_core::consensus::{Configuration, Timing};
+use raft_core::consensus::{Configuration, Observation, Timing};
 use raft_core::log::{Identity, Record, create};
 use raft_core::message::Message;
+use raft_core::parts::{Address, CompositeMachine, Object};
 use raft_core::replica::{
     Action, CallReply, Event, Notice, Options, RecoveredState, Replica, Reply, Role, SnapshotEvery, Token,
 };
@@ -34,6 +35,12 @@ pub(crate) struct Node {
     pub(crate) replica: Option<Replica>,
     /// The memory of the running replica's store.
     pub(crate) memory: Memory,
+    /// The memory of its object, which is a second store, if it has one.
+    pub(crate) object: Option<Memory>,
+    /// Whether it has its members' addresses, reports handshakes and adapts its timeouts, as a node does.
+    pub(crate) dials: bool,
+    /// Whether the invariants, which hold within one history, ignore this server.
+    pub(crate) is_separate: bool,
     /// The number of the current process, from 1.
     pub(crate) life: u64,
     /// The highest level that the server's release understands.
@@ -54,11 +61,38 @@ impl Node {
             disk_answers: true,
             replica: None,
             memory: Memory::default(),
+            object: None,
+            dials: false,
+            is_separate: false,
             life: 0,
             level: Level::FIRST,
             saved: None,
         }
     }
+
+    fn new_replica(&mut self, stored: RecoveredState, options: Options) -> Replica {
+        self.memory = Memory::default();
+        let store = Box::new(RecordedStore::new(&self.memory));
+        let mut replica = match &mut self.object {
+            Some(memory) => {
+                *memory = Memory::default();
+                let machine = Box::new(RecordedStore::new(memory));
+                let object = Object { address: object_address(), version: 1, machine };
+                Replica::with_parts(stored, CompositeMachine::new(store).with(object), options)
+            }
+            None => Replica::new(stored, store, options),
+        };
+        replica.wait_for_others(self.waits);
+        if self.dials {
+            replica.use_routes(BTreeMap::new());
+            replica.enable_adaptive_timing();
+        }
+        replica
+    }
+}
+
+pub(crate) fn object_address() -> Address {
+    Address::founding("object").expect("a valid name")
 }
 
 /// An event that the scenario's output shows.
@@ -155,6 +189,9 @@ impl Cluster {
         let node = self.node(id);
         let configuration = match &node.members[..] {
             [] => Configuration::waiting(id.clone(), format!("{id}:1")),
+            members if node.dials => {
+                Configuration::with_addresses(members.iter().map(|id| (id.clone(), format!("{id}:1"))))
+            }
             members => {
                 let address =
                     |member: &NodeId| if member == id { node.address.clone() } else { String::new() };
@@ -177,8 +214,6 @@ impl Cluster {
             }
         };
         node.life += 1;
-        node.memory = Memory::default();
-        let machine = Box::new(RecordedStore::new(&node.memory));
         let seed = id.as_str().bytes().fold(node.life, |seed, byte| seed * 257 + u64::from(byte));
         let options = Options {
             level,
@@ -188,9 +223,7 @@ impl Cluster {
             snapshot_every: SnapshotEvery::default(),
             now,
         };
-        let mut replica = Replica::new(stored, machine, options);
-        replica.wait_for_others(node.waits);
-        node.replica = Some(replica);
+        node.replica = Some(node.new_replica(stored, options));
         self.invariants.started(&self.nodes[id]);
         self.drain(id);
     }
@@ -238,6 +271,13 @@ impl Cluster {
         let now = self.now;
         if let Some(replica) = &mut self.node(id).replica {
             replica.step(now, event);
+        }
+    }
+
+    pub(crate) fn observe(&mut self, id: &NodeId, observation: Observation) {
+        let now = self.now;
+        if let Node { replica: Some(replica), dials: true, .. } = self.node(id) {
+            replica.observe(now, observation);
         }
     }
 
@@ -300,7 +340,9 @@ impl Cluster {
             Action::Disk(batch) => self.node(id).disk.submit(batch),
             Action::Aside { seq, op } => self.node(id).disk.submit_aside(seq, op),
             Action::Answer { token, reply } => {
-                self.invariants.answered(&self.nodes, &reply);
+                if !self.nodes[id].is_separate {
+                    self.invariants.answered(&self.nodes, &reply);
+                }
                 self.events.push(ScenarioEvent::Answered { node, token, reply });
             }
             Action::CallReply { token, reply } => {
@@ -329,7 +371,15 @@ impl Cluster {
 
     /// Opens the connection from one server to another.
     fn connected(&mut self, from: &NodeId, to: &NodeId) {
+        if let Some(acceptor) = self.replica(to) {
+            let report = Box::new(acceptor.consensus().disk_report(self.nodes[from].level));
+            self.observe(
+                from,
+                Observation::Handshake { peer: to.clone(), address: format!("{to}:1"), report },
+            );
+        }
         self.step_without_draining(from, Event::Connected { peer: to.clone() });
+        self.observe(from, Observation::RoundTrip { peer: to.clone(), time: Duration::ZERO });
         let level = self.nodes[to].level;
         if level > Level::FIRST {
             self.step_without_draining(from, Event::PeerLevel { peer: to.clone(), level });

@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | `cluster n1 n2 n3` | starts connected servers that know each other; with `fresh`, unconnected new ones |
 //! | `cluster n1 n2 n3 release=latest` | the same with the latest release; the default is the first one |
+//! | `cluster n1 n2 n3 with=object`, `with=dials` | see those fields of `Node` |
 //! | `log n1 1 1 2 term=3 commit=1` | gives a server a log with entries of these terms, and restarts it |
 //! | `belongs n1 7` | writes a cluster's id into the server's data directory, and restarts it |
 //! | `elect n1` | advances the server's clock until it stands, and delivers all messages: it must win |
@@ -17,6 +18,7 @@
 //! | `timeout n1`, `tick n1` | lets time pass for one server until it stands, or wakes it without any |
 //! | `disk n1 waits`, `disk n1 answers`, `sync n1`, `fail n1`, `disk n1 full`, `disk n1 roomy` | the disk |
 //! | `machine n1 hangs`, `machine n1 answers` | the state machine, from the next command on |
+//! | `object n1 hangs`, `object n1 answers` | the same for the object, unnoticed by the watchdog |
 //! | `flip n1 x` | flips a bit of the value of x in memory |
 //! | `crash n1`, `crash n1 torn`, `wipe n1` | a power failure, one during a write, one that ends the disk |
 //! | `save n1`, `turn-back n1` | copies the server's disk, and restores that copy |
@@ -37,12 +39,12 @@
 //! | `state`, `log`, `terms`, `disk`, each also for one server; `queue`, `queue n1 n2` | prints |
 //! | `snapshots`, `snapshots n1` | prints the latest snapshot, and where the log begins |
 //! | `compared n1` | prints how the followers' states compare with the leader's |
-//! | `new`, `join`, `recover`, `change`, `members` | see `members.rs` |
+//! | `new`, `join`, `recover`, `change`, `members`, `separate`, `unreachable` | see `members.rs` |
 //! | `votes n1` | prints who would vote for n1, and who refused last time and why |
 //!
 //! The value `400KiB` stands for text of that length, `~400KiB` for text that does not compress. Writes
-//! accept `key=` or `session= number= below=`, and `within=` and `times=`. `quietly` before a command hides
-//! its output.
+//! accept `key=` or `session= number= below=`, and `within=`, `times=` and `on=object`. `quietly` before a
+//! command hides its output.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -59,7 +61,7 @@ use raft_core::replica::{Call, Consistency, Event, Role, Task, Token};
 use raft_core::types::{Applied, ClusterId, EntryId, HardState, Level, LogIndex, NodeId, Term};
 
 use super::arguments::{Arguments, duration, number};
-use super::cluster::{Cluster, ScenarioEvent};
+use super::cluster::{Cluster, ScenarioEvent, object_address};
 use super::describe;
 use super::disk::UnsyncedWrites;
 use super::members;
@@ -127,11 +129,15 @@ impl Scenario {
             "connect" | "disconnect" | "partition" | "heal" | "hold" | "release" => self.streams(&words),
             "deliver" | "drop" | "repeat" | "settle" => self.messages(&words),
             "sync" | "fail" | "flip" | "crash" | "kill" | "restart" | "wipe" => self.server(&words),
-            "save" | "turn-back" | "upgrade" | "downgrade" | "machine" => self.disk_or_release(&words),
+            "save" | "turn-back" | "upgrade" | "downgrade" | "machine" | "object" => {
+                self.disk_or_release(&words)
+            }
             "disk" if words.plain.len() > 2 => self.server(&words),
             "put" | "delete" | "open" => self.write(line, &words),
             "get" | "transfer" | "snapshot" | "stop" | "call" | "forge" => self.ask(line, &words),
-            "new" | "change" | "recover" | "join" => self.membership(line, &words),
+            "new" | "change" | "recover" | "join" | "separate" | "unreachable" => {
+                self.membership(line, &words)
+            }
             _ => self.look(&words),
         }
     }
@@ -159,6 +165,9 @@ impl Scenario {
             if words.named.contains_key("release") {
                 cluster.node(id).level = Level::LATEST;
             }
+            let with = |option| words.named.get("with") == Some(&option);
+            cluster.node(id).object = with("object").then(Default::default);
+            cluster.node(id).dials = with("dials");
             cluster.start(id);
         }
         if !fresh {
@@ -345,6 +354,9 @@ impl Scenario {
             "turn-back" => cluster.turn_back(&id),
             "upgrade" => cluster.node(&id).level = Level::LATEST,
             "machine" => cluster.machine_hangs(&id, words.at(2)? == "hangs"),
+            "object" => {
+                cluster.node(&id).object.as_ref().ok_or("it has no object")?.hang(words.at(2)? == "hangs");
+            }
             _ => cluster.node(&id).level = Level::FIRST,
         }
         Ok(())
@@ -370,6 +382,7 @@ impl Scenario {
             "delete" => kv::Command::Delete { key: kv::Key::new(words.at(2)?).expect("valid") }.encode(),
             _ => Bytes::new(),
         };
+        let data = if words.named.contains_key("on") { object_address().command(&data) } else { data };
         let client = |name: &str| ClientId::new(name.as_bytes()).map_err(|error| error.to_string());
         let step = match (words.named.get("key"), words.named.get("session")) {
             (Some(key), _) => Some(SessionStep { client: client(key)?, sequence: Sequence::Only }),

@@ -8,10 +8,12 @@
 //! | `change n1 replace n3 n4`, `change n1 priority n3 2`, `change n1 address n3 h:1` | other changes |
 //! | `recover n1`, with `unnamed` | makes a new cluster of n1 alone; `unnamed` omits its incarnation |
 //! | `join n2` | restarts a server with its disk, to wait until it is added |
+//! | `separate n1` | exempts a server from the invariants, because it is to have another history |
+//! | `unreachable n1 n2` | tells n1 that its attempt to connect to n2 has failed |
 //! | `members`, `members n1` | prints the configuration: of `n1 n2 +n3 -n4`, n3 is a learner, n4 leaves |
 //! | `roles`, `roles n1` | prints the roles that an operator sees, in the same way |
 
-use raft_core::consensus::{Change, Configuration, MemberRole, Removed};
+use raft_core::consensus::{Change, Configuration, MemberRole, Observation, Removed};
 use raft_core::log::{NewCluster, rebuild};
 use raft_core::replica::{Event, Replica, Task};
 use raft_core::types::{ClusterId, NodeId};
@@ -38,6 +40,15 @@ impl Scenario {
                 return Ok(());
             }
             "recover" => return self.recover(&id, words.at(2) != Ok("unnamed")),
+            "separate" => {
+                self.cluster()?.node(&id).is_separate = true;
+                return Ok(());
+            }
+            "unreachable" => {
+                let peer = words.node(2)?;
+                self.cluster()?.observe(&id, Observation::DialFailed { address: format!("{peer}:1"), peer });
+                return Ok(());
+            }
             _ => {}
         }
         let within =

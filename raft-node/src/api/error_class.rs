@@ -8,7 +8,7 @@ use super::protocol::{SESSION_EXPIRED, STORE_FULL};
 use super::rows::row_or_null;
 
 /// The reason for a request that some members do not understand yet.
-const LEVEL_TOO_LOW: &str = "level_too_low";
+pub(crate) const LEVEL_TOO_LOW: &str = "level_too_low";
 /// The reason for a write that was executed earlier, and whose response is forgotten.
 const SEQUENCE_REUSED: &str = "sequence_reused";
 /// The reason for a key or sequence number that was used for another write.

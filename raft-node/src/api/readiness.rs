@@ -20,7 +20,8 @@ pub(crate) struct StatusReport {
 #[derive(Debug, Default, Serialize, ToSchema)]
 pub(crate) struct Readiness {
     /// Whether the node has caught up with a leader, the next two fields are true, no object is starting, and
-    /// no migration is due or running. Objects and migrations that have failed do not delay this.
+    /// no migration is due or running. Objects and migrations that have failed do not delay this, nor does
+    /// anything that waits for a member that is down.
     pub(crate) complete: bool,
     /// Whether the cluster version is the highest that this node and its connected members support.
     pub(crate) cluster_version_raised: bool,

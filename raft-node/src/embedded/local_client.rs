@@ -128,6 +128,9 @@ impl LocalClient {
         write.send(attempt).await.map_err(|error| match error {
             NumberedWriteError::NotSent => Failure::new(FailureCode::Timeout, error.to_string()),
             NumberedWriteError::System(error) => error.into(),
+            NumberedWriteError::Request(error @ RequestError::LevelTooLow(_)) => {
+                Failure { message: self.node.with_members_holding_level(&error.to_string()), ..error.into() }
+            }
             NumberedWriteError::Request(error) => error.into(),
         })
     }

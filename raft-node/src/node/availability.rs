@@ -6,9 +6,9 @@
 
 use std::time::Duration;
 
-use raft_core::consensus::{AdmissionState, Consensus, Removed};
+use raft_core::consensus::{AdmissionState, Removed};
 use raft_core::replica::Replica;
-use raft_core::types::{LogIndex, NodeId};
+use raft_core::types::LogIndex;
 
 use super::{Consistency, Node, ReadOptions, RequestError};
 
@@ -27,7 +27,7 @@ pub(crate) enum Unavailable {
     DirectoryGone,
     /// Its history has forked from that of so many voters that it can have no quorum.
     Forked,
-    /// It has bootstrapped a cluster alone, although it is a member of another. Stale reads still work, so
+    /// Its cluster began with one node, and another cluster has it as a member. Stale reads still work, so
     /// that the operator can save its data.
     SeparateCluster,
     /// It is applying its log after a restart. Requests wait.
@@ -45,7 +45,7 @@ impl Unavailable {
         if replica.disk_health().is_gone() {
             return Some(Unavailable::DirectoryGone);
         }
-        if peer_in_earlier_cluster(consensus).is_some() {
+        if consensus.peer_in_competing_cluster().is_some() {
             return Some(Unavailable::SeparateCluster);
         }
         if consensus.leader().is_none() {
@@ -86,16 +86,6 @@ impl Unavailable {
         };
         RequestError::NoLeader { reason: format!("{} {state}", node.config().node_id) }
     }
-}
-
-/// If this node has bootstrapped a cluster alone, returns a running peer of another cluster, of which it was
-/// a member. A recovered or restored cluster is meant to replace another, and names its members' disks.
-pub(super) fn peer_in_earlier_cluster(consensus: &Consensus) -> Option<&NodeId> {
-    let peer = consensus.admission().peer_in_earlier_cluster()?;
-    let mut members = consensus.configuration().members();
-    let is_bootstrapped_alone = consensus.configuration_index() == LogIndex(1)
-        && members.all(|(id, member)| id == consensus.id() && member.incarnation.is_none());
-    is_bootstrapped_alone.then_some(peer)
 }
 
 impl Node {

@@ -17,6 +17,7 @@ use raft_fork::sync::Mutex;
 use serde::Deserialize;
 use tokio::sync::watch;
 
+use super::explain::TWO_CLUSTERS_ADVICE;
 use super::timeouts::sleep;
 use super::{Explanation, Node, Reason};
 use crate::client::Probe;
@@ -167,10 +168,9 @@ fn explain(config: &Config, endpoint: &str, other: &str) -> Reason {
              with data of its own"
         );
         let advice = format!(
-            "Choose the node whose data you want to keep. Stop each other one, move its data directory away \
-             (here {data}), and start it with --join and the address of the chosen one (here {itself}) \
-             instead of --peers. If the clusters are meant to be separate, correct --peers, and remove the \
-             learners with raft-server client members remove."
+            "{TWO_CLUSTERS_ADVICE}. This node is at {itself}, and its data is in {data}. If the clusters are \
+             meant to be separate, correct --peers, and remove the learners with raft-server client members \
+             remove."
         );
         (detail, advice)
     } else {

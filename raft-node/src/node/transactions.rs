@@ -272,13 +272,28 @@ impl Node {
         }
     }
 
+    /// Adds to the message of [`RequestError::LevelTooLow`] which members hold the cluster version back. That
+    /// type is released, and cannot carry their names.
+    pub(crate) fn with_members_holding_level(&self, message: &str) -> String {
+        let cause = |id: &NodeId| match self.level_of(id) {
+            None => Some(format!("; {id} is not connected")),
+            Some(level) => (level < Level::LATEST).then(|| format!("; {id} supports only version {level}")),
+        };
+        let causes: String = self.members().members.iter().filter_map(|it| cause(&it.node_id)).collect();
+        format!("{message}{causes}")
+    }
+
+    /// The highest level that this node or a connected member supports.
+    fn level_of(&self, id: &NodeId) -> Option<Level> {
+        if *id == self.config().node_id {
+            return Some(self.links().supported_level());
+        }
+        self.links().of(id).end.map(|end| end.level)
+    }
+
     /// Whether all members support a level, so that the leader is about to raise the cluster to it.
     fn all_members_support(&self, level: Level) -> bool {
-        let supports = |id: &NodeId| {
-            (*id == self.config().node_id && self.links().supported_level() >= level)
-                || self.links().of(id).end.is_some_and(|end| end.level >= level)
-        };
-        self.members().members.iter().all(|member| supports(&member.node_id))
+        self.members().members.iter().all(|member| self.level_of(&member.node_id) >= Some(level))
     }
 
     /// Superseded by [`Store::list_leases`](crate::store::Store::list_leases).

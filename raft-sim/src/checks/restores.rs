@@ -4,12 +4,13 @@
 //!   lacks an acknowledged write that the disk of one of its voters holds, mounted or not.
 //! - *Intact members.* No copy, forked or superseded process changes the incarnation, role or address of an
 //!   intact member of a working quorum. The run also checks that these members keep serving.
+//! - *One cluster.* Once two clusters with the same members have met, only one acknowledges writes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use raft_core::consensus::MemberRole;
 use raft_core::replica::Replica;
-use raft_core::types::{Incarnation, NodeId};
+use raft_core::types::{ClusterId, Incarnation, NodeId};
 
 use super::fork_safety::WriteList;
 
@@ -29,11 +30,17 @@ pub(crate) struct RestoreChecks {
     pub(crate) durable: BTreeSet<u64>,
     /// The intact voters, by host.
     pub(crate) intact: BTreeMap<usize, IntactMember>,
+    /// The clusters that acknowledge writes, while only one may.
+    pub(crate) writable: Option<BTreeSet<ClusterId>>,
 }
 
 impl RestoreChecks {
-    pub(crate) fn note_acknowledged(&mut self, write: u64) {
+    pub(crate) fn note_acknowledged(&mut self, write: u64, by: Option<ClusterId>) {
         self.acknowledged.insert(write);
+        if let Some(writable) = &mut self.writable {
+            writable.extend(by);
+            assert!(writable.len() <= 1, "One Cluster: a second cluster acknowledges the write {write}");
+        }
     }
 
     /// The last acknowledged write that a server has applied, if that is on its disk. A server can apply an

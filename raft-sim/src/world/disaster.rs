@@ -19,6 +19,7 @@ use raft_core::types::{Level, LogIndex, NodeId, Time};
 
 use super::World;
 use super::events::SimEvent;
+use super::node::Node;
 use super::slow_links::LinkSettings;
 use crate::Options;
 use crate::checks::fork_safety::{HistoryTree, WriteList, are_on_one_branch};
@@ -61,10 +62,11 @@ pub(super) struct Disaster {
 }
 
 impl Disaster {
-    pub(super) fn note_response(&mut self, at: usize, token: Token, reply: &Reply) {
+    pub(super) fn note_response(&mut self, node: &Node, token: Token, reply: &Reply) {
+        let cluster = node.replica.as_ref().and_then(|replica| replica.consensus().cluster_id());
         match reply {
-            Reply::Found(_) => drop(self.have_read.insert(at)),
-            Reply::Done(_) => self.checks.note_acknowledged(token.0),
+            Reply::Found(_) => drop(self.have_read.insert(node.at)),
+            Reply::Done(_) => self.checks.note_acknowledged(token.0, cluster),
             _ => {}
         }
     }
@@ -218,9 +220,13 @@ impl World {
                 self.roll_back(at, &image);
             }
         }
-        let pairs = replaced.iter().flat_map(|a| intact.iter().flat_map(|b| [(*a, *b), (*b, *a)]));
-        let number = self.network.cut(pairs.collect(), 1, partitioned_for);
-        self.queue.put(self.now + Duration::from_millis(partitioned_for), SimEvent::Cut { number });
+        self.partition_for(&replaced, &intact, partitioned_for);
+    }
+
+    pub(super) fn partition_for(&mut self, some: &[usize], others: &[usize], millis: u64) {
+        let pairs = some.iter().flat_map(|a| others.iter().flat_map(|b| [(*a, *b), (*b, *a)]));
+        let number = self.network.cut(pairs.collect(), 1, millis);
+        self.queue.put(self.now + Duration::from_millis(millis), SimEvent::Cut { number });
     }
 
     /// Follows the advice of a server that has failed because of a fork.

@@ -1,5 +1,5 @@
-//! Membership changes. Operators add new hosts, remove and replace members, and promote learners, one change
-//! at a time. A removed server keeps running, and must not disturb the cluster.
+//! Membership changes. Operators add new hosts, remove and replace members, promote learners and set
+//! priorities, one change at a time. A removed server keeps running, and must not disturb the cluster.
 
 use std::time::Duration;
 
@@ -80,6 +80,9 @@ impl World {
             Fault::RemoveMember if may_be_fewer => {
                 Some(Change::Remove { id: one_of(rng, &all)?, force: false })
             }
+            Fault::PromoteMember if learners.is_empty() => {
+                Some(Change::SetPriority { id: one_of(rng, &voters)?, priority: rng.below(3) as u8 })
+            }
             Fault::PromoteMember => Some(Change::Promote { id: one_of(rng, &learners)? }),
             Fault::AddMember => {
                 let learner_only = rng.one_in(4);
@@ -156,6 +159,7 @@ impl World {
     /// running (paper §6).
     pub(super) fn check_stable_leader(&mut self) {
         self.await_operator_requests();
+        self.await_preferred_leader();
         let term = |world: &World| {
             world.latest_leader().and_then(|node| Some(node.replica.as_ref()?.consensus().term()))
         };

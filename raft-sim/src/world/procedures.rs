@@ -12,6 +12,7 @@ use raft_core::log::{Recovery, recover};
 use raft_core::types::Level;
 
 use super::World;
+use super::sole_voters::MAX_GROWN_MEMBERS;
 use crate::Options;
 use crate::disk::{CrashKind, Disk};
 use crate::fault::Fault;
@@ -43,8 +44,9 @@ impl World {
     pub(crate) fn for_procedures(seed: u64, options: &Options, forced: &[Fault]) -> Option<World> {
         let plan = SimulationPlan::draw(seed);
         let servers = plan.servers.clamp(2, 5);
-        let hosts = servers.max(3) + (servers.max(3) + 1) * MAX_PROCEDURES as usize;
         let servers = if SeededRng::stream(seed, "one host").one_in(ONE_HOST_ONE_IN) { 1 } else { servers };
+        let members = if servers == 1 { MAX_GROWN_MEMBERS } else { servers.max(3) };
+        let hosts = members + (members + 1) * MAX_PROCEDURES as usize;
         let plan = SimulationPlan { servers, spares: hosts - servers, ..plan };
         let others = Fault::ALL.iter().filter(|fault| !TIMING_FAULTS.contains(fault));
         let options =
@@ -68,54 +70,18 @@ impl World {
         }
         for _ in 0..self.draw(1, MAX_PROCEDURES) {
             self.write_for(300);
-            match self.draw(0, 9) {
+            match self.draw(0, 10) {
                 0..=2 => self.restore_images(),
                 3 | 4 => self.forget_a_member(),
                 5 | 6 => self.replace_a_host(),
                 7 => self.join_a_staging_copy(),
                 8 => self.clone_a_host(),
+                9 => self.mount_another_cluster(),
                 _ => self.move_each_member(),
             }
             self.await_health();
             self.end_procedure();
         }
-    }
-
-    /// Starts the only member again, and one or two new hosts, all with a peer list of these hosts. Later the
-    /// first may be restored from an image of the time when it was alone.
-    fn grow_from_one_host(&mut self) {
-        self.write_for(300);
-        self.disaster().checks.durable = self.last_acknowledged_on(0).into_iter().collect();
-        self.stop_host(0, CrashKind::Process);
-        let image = self.nodes[0].disk.copy(true);
-        if self.draw(0, 1) == 0 {
-            self.assign_new_address(0);
-        }
-        let mut members = vec![0];
-        members.extend((0..self.draw(1, 3).min(2)).map(|_| self.new_host(None)));
-        let list = self.peer_list_of(&members);
-        members.iter().for_each(|at| self.nodes[*at].peer_list = Some(list.clone()));
-        self.disaster().members = Some(members.clone());
-        for at in self.shuffled_members() {
-            self.start_host(at);
-            self.write_for(1000);
-            if self.draw(0, 3) == 0 {
-                self.crash(at, CrashKind::Power);
-            }
-        }
-        self.await_health();
-        if members.len() > 2 && self.draw(0, 1) == 0 {
-            self.write_for(600);
-            self.disaster().checks.durable = self.last_acknowledged_on(1).into_iter().collect();
-            self.stop_host(0, CrashKind::Power);
-            self.roll_back(0, &image);
-            // As the manual says, it is started with `--join`.
-            self.nodes[0].peer_list = None;
-            self.nodes[0].resolves_from = self.now + self.draw_millis(3000);
-            self.start_host(0);
-            self.await_health();
-        }
-        self.end_procedure();
     }
 
     /// Restores all members but one from images, and sometimes from the same images again.

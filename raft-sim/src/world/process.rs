@@ -370,7 +370,7 @@ impl World {
             token.0
         );
         match token {
-            _ if let Some(disaster) = &mut self.disaster => disaster.note_response(at, token, &reply),
+            _ if let Some(disaster) = &mut self.disaster => disaster.note_response(node, token, &reply),
             _ if self.is_interactive || UNAWAITED_TOKENS.contains(&token.0) => {}
             _ if super::startup_reads::part_of(token).is_some() => {}
             _ if Operators::own(token) => self.on_operator_reply(at, token, &reply),

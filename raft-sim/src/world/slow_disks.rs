@@ -10,6 +10,7 @@ use raft_core::kv::{Command, Key, LeaseId, Value};
 use raft_core::types::Level;
 
 use super::World;
+use super::slow_links::MAX_ADAPTED_TIMEOUT;
 use crate::Options;
 use crate::disk::CrashKind;
 use crate::plan::{CrashMode, SimulationPlan};
@@ -33,14 +34,14 @@ impl World {
             return None;
         }
         let plan = SimulationPlan {
-            servers: [1, 3, 3, 3, 5][rng.index(5)],
+            servers: [1, 3, 3, 3, 5, 5][rng.index(6)],
             acquainted: false,
             ..SimulationPlan::for_election(seed, Timing::default(), CrashMode::Power)
         };
         let mut world = World::new(seed, plan, options, None);
         world.links.is_adaptive = true;
-        let (delay, are_all_slow) = (rng.between(50_000, 1_000_000), rng.one_in(2));
-        for node in world.nodes.iter_mut().filter(|node| are_all_slow || node.at == 0 || rng.one_in(2)) {
+        let (delay, slow_one_in) = (rng.between(50_000, 1_000_000), [1, 1, 2, 8][rng.index(4)]);
+        for node in world.nodes.iter_mut().filter(|node| node.at == 0 || rng.one_in(slow_one_in)) {
             node.flush_delay = delay;
         }
         Some(world)
@@ -54,6 +55,7 @@ impl World {
         (0..self.plan.servers).for_each(|at| self.start(at));
         let is_raised = |world: &World| world.leading().is_some_and(|it| it.level() == Level::LATEST);
         assert!(self.write_until(BOOTSTRAP_TIMEOUT, is_raised), "Liveness: no bootstrap on slow disks");
+        self.check_timeouts_of_fast_servers();
         let leader = self.await_committing_leader();
         if self.plan.servers > 1 {
             let death = if self.process_rng.one_in(2) { CrashKind::Power } else { CrashKind::Process };
@@ -66,6 +68,17 @@ impl World {
         let leaders = self.counts.leaders;
         self.check_ttl_under_load();
         assert!(self.counts.leaders == leaders, "Liveness: slow disks cause elections under load");
+    }
+
+    /// Checks that one slow disk of five does not delay the next failover.
+    fn check_timeouts_of_fast_servers(&mut self) {
+        if self.nodes.iter().filter(|node| node.flush_delay == 0).count() < 4 {
+            return;
+        }
+        self.write_until(self.slowest_sync() * 6, |_| false);
+        let timeouts = (1..5).filter_map(|at| Some(self.consensus(at)?.timing().election_timeout_max));
+        let first = timeouts.min().unwrap_or_default();
+        assert!(first <= MAX_ADAPTED_TIMEOUT, "Liveness: one slow disk delays a failover by {first:?}");
     }
 
     fn slowest_sync(&self) -> Duration {

@@ -29,7 +29,10 @@ pub enum Refusal {
 }
 
 impl Refusal {
-    pub(super) fn is_other_cluster(&self) -> bool {
+    /// Whether the two servers belong to different clusters.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_other_cluster(&self) -> bool {
         matches!(self, Refusal::There(HelloRejection::OtherCluster { .. }))
     }
 

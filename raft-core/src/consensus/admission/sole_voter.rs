@@ -2,12 +2,14 @@
 //!
 //! If its disk is restored from before the others joined, its log names it as the only voter, and it needs no
 //! other vote. Only its settings show that there are others: it was started to join them. So it does not
-//! start an election until it is told that no later cluster exists.
+//! start an election until it is told that no later cluster exists. If it was started with a peer list
+//! instead, it may also be about to grow. It then asks those peers before it leads (`handshakes.rs`).
 //!
 //! The last voter of a cluster that has shrunk may have the same settings, and nobody left to ask. It knows
 //! that it has had other voters, and leads.
 
-use super::super::{Configuration, Consensus};
+use super::super::{Configuration, Consensus, Member};
+use crate::types::{LogIndex, NodeId};
 
 impl Consensus {
     /// Whether this server is the only voter in its log, and does not start an election because its cluster
@@ -28,6 +30,27 @@ impl Consensus {
     pub(in super::super) fn has_never_had_peers(&self) -> bool {
         self.acquaintances().next().is_none()
             && !self.configurations.all_from_log().any(|it| self.has_other_members(it))
+    }
+
+    /// Whether this server has been the only voter of its cluster from the start.
+    pub(in super::super) fn has_always_voted_alone(&self) -> bool {
+        self.admission.peers.is_empty()
+            && self.configurations.index() > LogIndex::ZERO
+            && self.configuration().votes(&self.id)
+            && !self.configurations.all_from_log().any(|it| self.has_other_voters(it))
+    }
+
+    /// Whether a peer is a member, or is about to be added from this sole voter's peer list.
+    pub(in super::super) fn expects_as_member(&self, peer: &NodeId) -> bool {
+        let current = self.configuration();
+        current.contains(peer)
+            || (self.is_listed(peer) && self.has_always_voted_alone() && !self.has_other_members(current))
+    }
+
+    /// Whether this sole voter has added a peer that has never taken part. The peer may belong to another
+    /// cluster, or to a later state of this one.
+    pub(in super::super) fn is_unconfirmed_member(&self, peer: &NodeId) -> bool {
+        self.has_always_voted_alone() && self.configuration().member(peer).is_some_and(Member::is_unnamed)
     }
 
     /// Records that this server has had peers, if the next configuration leaves it as the only voter or the
@@ -57,7 +80,7 @@ impl Consensus {
 mod tests {
     use super::super::tests::{named, start};
     use super::*;
-    use crate::consensus::{Member, MemberRole};
+    use crate::consensus::MemberRole;
 
     #[test]
     fn a_server_records_that_it_had_peers_when_the_last_other_voter_or_member_leaves() {

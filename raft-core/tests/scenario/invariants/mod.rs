@@ -62,7 +62,7 @@ impl Invariants {
     /// Call this when a server has handled an event, before its actions are executed.
     pub(crate) fn after_step(&mut self, nodes: &BTreeMap<NodeId, Node>, id: &NodeId) {
         let node = &nodes[id];
-        let Some(replica) = &node.replica else { return };
+        let Some(replica) = node.replica.as_ref().filter(|_| !node.is_separate) else { return };
         let consensus = replica.consensus();
         self.log_matching.check(id, consensus.log());
         self.leader_append_only.check(id, consensus);
@@ -82,7 +82,9 @@ impl Invariants {
     }
 
     pub(crate) fn sent(&mut self, node: &Node, to: &NodeId, message: &Message) {
-        self.one_vote.sent(&node.id, to, message);
+        if !node.is_separate {
+            self.one_vote.sent(&node.id, to, message);
+        }
         self.durable_first.sent(node, to, message);
     }
 

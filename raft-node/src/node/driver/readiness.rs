@@ -3,32 +3,12 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use raft_core::message::Message;
 use raft_core::parts::ObjectStatus;
 use raft_core::replica::{Migration, MigrationState, Role};
 use raft_core::types::LogIndex;
 
 use super::Driver;
 use crate::api::readiness::{ObjectReadiness, Readiness};
-
-/// Finds out how much of the log this process has to replay.
-#[derive(Default)]
-pub(super) struct ReplayProgress {
-    /// The lowest commit index that a leader has sent to this process.
-    leader_commit: Option<LogIndex>,
-    /// An index that includes all commands that were acknowledged before the start.
-    target: Option<LogIndex>,
-}
-
-impl ReplayProgress {
-    #[inline]
-    pub(super) fn received(&mut self, message: &Message) {
-        if let Message::AppendEntries(append) = message {
-            let commit = append.leader_commit;
-            self.leader_commit = Some(self.leader_commit.map_or(commit, |lowest| lowest.min(commit)));
-        }
-    }
-}
 
 fn is_in_progress(state: MigrationState) -> bool {
     matches!(state, MigrationState::Due | MigrationState::Running)
@@ -38,10 +18,10 @@ impl Driver {
     /// Notes the objects that have caught up with the cluster since the start.
     #[inline]
     pub(super) fn publish_replayed(&mut self) {
-        if self.replay.target.is_none() {
-            self.replay.target = self.current_commit_index();
+        if self.replay_target.is_none() {
+            self.replay_target = self.current_commit_index();
         }
-        let Some(target) = self.replay.target else { return };
+        let Some(target) = self.replay_target else { return };
         for object in self.node.objects().iter().filter(|object| !object.has_replayed.load(Relaxed)) {
             let is_healthy = !object.has_failed() && !object.blocks_reads();
             if is_healthy && self.replica.has_object_replayed(object.name(), target) {
@@ -54,14 +34,14 @@ impl Driver {
     fn current_commit_index(&self) -> Option<LogIndex> {
         let consensus = self.replica.consensus();
         let commit = consensus.commit_index();
-        let has_caught_up = consensus.role() == Role::Leader || self.replay.leader_commit? <= commit;
+        let has_caught_up = consensus.role() == Role::Leader || consensus.first_leader_commit()? <= commit;
         let is_of_term = consensus.log().term_at(commit) == Some(consensus.term());
         (has_caught_up && is_of_term && !self.replica.is_starting()).then_some(commit)
     }
 
     pub(super) fn readiness(&self) -> Readiness {
         let (replica, consensus) = (&self.replica, self.replica.consensus());
-        let replayed = self.replay.target.filter(|target| replica.handed_out() >= *target);
+        let replayed = self.replay_target.filter(|target| replica.handed_out() >= *target);
         let is_alone = consensus.configuration().voters().eq([consensus.id()]);
         let of_object = |(status, migration): (ObjectStatus<'_>, Migration)| {
             let object = self.node.objects().named(status.address.name())?;
@@ -78,10 +58,17 @@ impl Driver {
             configuration_durable: replayed.is_some_and(|target| replica.is_configuration_durable(target)),
             objects: replica.objects().zip(replica.migrations()).filter_map(of_object).collect(),
         };
+        // The cluster version rises, and a new object starts, only while all members are connected.
+        let is_down = |id| !consensus.connected().contains(id) && self.node.links().of(id).error.is_some();
+        let is_member_down = consensus.configuration().members().any(|(id, _)| is_down(id));
+        let is_done = |it: &ObjectReadiness| match it.migration {
+            MigrationState::Due => is_member_down,
+            state => !it.starting && !is_in_progress(state),
+        };
         readiness.complete = consensus.leader().is_some()
-            && readiness.cluster_version_raised
+            && (readiness.cluster_version_raised || is_member_down)
             && readiness.configuration_durable
-            && readiness.objects.values().all(|it| !it.starting && !is_in_progress(it.migration));
+            && readiness.objects.values().all(is_done);
         readiness
     }
 }

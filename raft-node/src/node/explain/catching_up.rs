@@ -1,10 +1,12 @@
 //! Explains members that do not have all data yet.
 
+use std::sync::atomic::Ordering::Relaxed;
+
 use raft_core::consensus::{Consensus, Member};
 use raft_core::replica::Replica;
 use raft_core::types::NodeId;
 
-use super::Reason;
+use super::{NodeView, Reason};
 
 const ADVICE: &str =
     "No action is needed: it catches up automatically. Do not stop another member until then.";
@@ -63,4 +65,16 @@ pub(super) fn starting(node_id: &NodeId, replica: &Replica) -> Option<Reason> {
         let advice = "Wait for it, and do not stop another member until then.";
         Reason::about(node_id, "catching_up", detail, advice)
     })
+}
+
+/// Explains that an object replays the log after a restart. One that hangs or has failed has another reason.
+pub(super) fn replaying(NodeView { config, replica, objects, .. }: NodeView<'_>) -> Option<Reason> {
+    let status = replica.objects().filter(|it| it.waiting > 0 && !replica.is_starting()).find(|status| {
+        objects.named(status.address.name()).is_some_and(|object| {
+            !object.has_replayed.load(Relaxed) && !object.has_failed() && object.calls.hung().is_none()
+        })
+    })?;
+    let (name, waiting) = (status.address.name(), status.waiting);
+    let detail = format!("This node is starting: its object {name} has {waiting} commands left to apply");
+    Some(Reason::about(&config.node_id, "catching_up", detail, ADVICE))
 }

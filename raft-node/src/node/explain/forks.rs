@@ -6,7 +6,6 @@ use raft_core::consensus::Consensus;
 use raft_core::types::{NodeId, Time};
 
 use super::Reason;
-use crate::node::availability::peer_in_earlier_cluster;
 use crate::settings::config::Config;
 
 /// How long a node reports that it has readmitted a rolled-back quorum.
@@ -55,15 +54,22 @@ pub(super) fn peer_forked(consensus: &Consensus, peer: &NodeId) -> Option<Reason
     })
 }
 
-/// Explains a member that lost its disk, and bootstrapped a second cluster before the others reached it.
+/// Advice for nodes of two clusters that are meant to be one.
+pub(in crate::node) const TWO_CLUSTERS_ADVICE: &str = "\
+    If a node was started on the wrong data directory, restart it on the right one. Otherwise choose the \
+    cluster whose data you want to keep: stale reads show each node's. Stop all nodes of the other cluster, \
+    move their data directories aside, and start them with --join and the address of a node that you keep, \
+    instead of --peers";
+
+/// Explains a node that refuses requests, because another cluster has it as a member.
 pub(super) fn second_cluster(consensus: &Consensus) -> Option<Reason> {
-    let peer = peer_in_earlier_cluster(consensus)?;
-    let detail =
-        format!("This node has bootstrapped a cluster alone, but the cluster of {peer} has it as a member");
+    let peer = consensus.peer_in_competing_cluster()?;
+    let detail = format!(
+        "This node serves only stale reads, because {peer} is in another cluster that has it as a member"
+    );
     let advice = format!(
-        "Save the keys that you need with stale reads. Then stop this node, move its data directory aside, \
-         and start it with --join and the address of {peer}. If the clusters are meant to be separate, \
-         remove this node from the cluster of {peer} or stop that cluster."
+        "{TWO_CLUSTERS_ADVICE}. If the clusters are meant to be separate, remove this node from the cluster \
+         of {peer} or stop that cluster."
     );
     Some(Reason::about(consensus.id(), "separate_cluster", detail, advice))
 }

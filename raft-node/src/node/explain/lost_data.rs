@@ -68,9 +68,14 @@ pub(super) fn standing(config: &Config, replica: &Replica) -> Option<Reason> {
                 missing.join(", "),
                 if witnesses.is_empty() { default_peers_hint(config) } else { String::new() }
             );
-            let advice = "Start the missing members: a new cluster forms once all its members have \
-                connected. From then on, a quorum is enough.";
-            ("not_admitted", detail, advice.to_owned())
+            let advice = format!(
+                "Start {}. A new cluster forms once {} of its {} members have connected, and supports TTLs, \
+                 locks and transactions once all have. From then on, a quorum is enough.",
+                missing.join(", "),
+                needed + 1,
+                consensus.configuration().voter_count()
+            );
+            ("not_admitted", detail, advice)
         }
         (AdmissionState::Wiped { peer, known }, None) => {
             let own = consensus.incarnation();

@@ -1,6 +1,6 @@
 //! Explains nodes that are not members, or whose settings name other members than their cluster has.
 
-use raft_core::consensus::{Consensus, MemberRole, Removed};
+use raft_core::consensus::{Consensus, MemberRole, Refusal, Removed};
 use raft_core::types::{LogIndex, NodeId};
 
 use super::{Reason, others};
@@ -40,6 +40,11 @@ pub(super) fn not_replicated(config: &Config, consensus: &Consensus) -> Option<R
     if !is_voter(consensus.id()) || others(consensus).any(is_voter) {
         return None;
     }
+    // A peer in another cluster will not catch up, and may have the only copy of the real data.
+    let has_other_cluster = consensus.admission().refusals().values().any(Refusal::is_other_cluster);
+    if has_other_cluster || consensus.peer_in_competing_cluster().is_some() {
+        return None;
+    }
     let awaited = others(consensus).filter(|id| config.peers.contains_key(*id) && consensus.awaits_vote(id));
     let awaited = awaited.map(NodeId::as_str).collect::<Vec<_>>().join(", ");
     (consensus.leadership().is_some() && !awaited.is_empty()).then(|| {
@@ -47,8 +52,9 @@ pub(super) fn not_replicated(config: &Config, consensus: &Consensus) -> Option<R
             "The data is on one node only: {} is the sole voter, and waits for {awaited}",
             config.node_id
         );
-        let advice = "Start those nodes with the same --peers and empty data directories: they vote once \
-            they have caught up. Remove any that you do not want with raft-server client members remove.";
+        let advice = "Start those nodes with the same --peers: new nodes vote once they have caught up. If \
+            they have data already, keep it, and check that this node has the right data directory. Remove \
+            any that you do not want with raft-server client members remove.";
         Reason::about(&config.node_id, "not_replicated", detail, advice)
     })
 }

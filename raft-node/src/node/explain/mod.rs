@@ -37,7 +37,7 @@ use crate::settings::config::Config;
 
 pub(super) use disks::{GONE_ADVICE, HUNG_ADVICE, disk_full_advice};
 pub(super) use failures::{diverged_advice, stopping};
-pub(super) use forks::rollback_recovered;
+pub(super) use forks::{TWO_CLUSTERS_ADVICE, rollback_recovered};
 pub(super) use inbound::UNREACHABLE_BY_PEERS;
 pub(super) use lost_data::{ROLLBACK_ADVICE, WIPED_ADVICE};
 pub(super) use replica_differences::difference_advice;
@@ -94,6 +94,7 @@ pub(super) fn of(view: NodeView<'_>) -> Explanation {
     // Without a leader, nobody sends them the data.
     if consensus.leader().is_some() {
         reasons.extend(catching_up::own(&config.node_id, replica));
+        reasons.extend(catching_up::replaying(view));
         reasons.extend(catching_up::members(replica, &reasons));
     }
     let health_warnings = view.objects.iter().filter_map(|object| object.health_warning.get());

@@ -6,7 +6,7 @@ use raft_core::message::{HelloRejection, VoteRefusal};
 use raft_core::replica::Replica;
 use raft_core::types::{NodeId, Time};
 
-use super::Reason;
+use super::{Reason, TWO_CLUSTERS_ADVICE};
 use crate::node::transport::{Duplicate, LinkStates};
 use crate::node::{members, quorum_loss, status};
 use crate::settings::config::Config;
@@ -76,9 +76,8 @@ pub(super) fn unwelcome(
             ),
         },
         Refusal::There(HelloRejection::OtherCluster { .. }) => format!(
-            "If a cluster was recovered or restored, one of the two nodes may still have the data of the old \
-             cluster: stop that node, move its data directory away, and start it with --join and the address \
-             of the other node. Otherwise two clusters use the address {address}: correct --peers."
+            "{TWO_CLUSTERS_ADVICE}. After a recovery or a restore, keep the new cluster. If the clusters are \
+             meant to be separate, both use the address {address}: correct --peers."
         ),
         // `removed` explains this.
         Refusal::There(HelloRejection::Removed { .. }) => return None,

@@ -17,6 +17,7 @@ use super::route::{JsonHandler, Route, RouteFlag, RouteHandler};
 use super::router::{self, RouteMatch};
 use super::routes::ROUTES;
 use super::{accept_peer, store};
+use crate::api::error_class::LEVEL_TOO_LOW;
 use crate::api::protocol::frames::CallHead;
 use crate::network::tls;
 use crate::node::access::Credentials;
@@ -123,7 +124,12 @@ impl Api {
         result: Result<Response, Problem>,
         connection: &ConnectionState,
     ) -> Response {
-        let mut response = result.unwrap_or_else(|problem| connection.bounds().counted(&problem).response());
+        let mut response = result.unwrap_or_else(|mut problem| {
+            if problem.reason == Some(LEVEL_TOO_LOW) {
+                problem.detail = self.node.with_members_holding_level(&problem.detail).into();
+            }
+            connection.bounds().counted(&problem).response()
+        });
         let pages = route.map_or(CorsAccess::Own, |route| route.pages);
         self.origins.add_cors_headers(pages, &parts.headers, &mut response);
         self.count(route, response.status(), connection.taken());

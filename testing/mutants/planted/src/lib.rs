@@ -89,6 +89,22 @@ bugs! {
     TermIdIgnored,
     /// A server that was started to join others leads alone, from a disk that is older than they are.
     RestoredFirstMemberLeads,
+    /// A sole voter leads before it has tried to reach its peer list.
+    PeerListNotAsked,
+    /// A restored sole voter that has added its peer list ignores their reports of the rollback.
+    UnconfirmedMemberIgnored,
+    /// A sole voter that has added its peer list serves although those peers are in another cluster.
+    SeparateClusterServes,
+    /// A cluster that has gained a voter serves although most of its members have bootstrapped another.
+    GrownMinorityServes,
+    /// The leader does not admit a first member whose first start is to join.
+    JoiningFirstMemberIgnored,
+    /// The election timeouts follow the slowest disk, although no quorum needs it.
+    SlowestDiskCounts,
+    /// A leader yields to a higher priority whose object still replays the log.
+    ReplayingServerPreferred,
+    /// A server whose object has yet to apply the commands that it missed campaigns without delay.
+    ReplayingServerCampaigns,
     /// A server ignores the report of its disk in the response to its handshake.
     HandshakeReportIgnored,
     /// A server that has just started votes before it has tried to reach the other voters.
@@ -402,6 +418,19 @@ impl Bug {
     pub const OF_DISKS: &[Bug] =
         &[Bug::DiskWentBackUnnoticed, Bug::ToldAndVotes, Bug::DisksNotPassedOn, Bug::RunNotStored];
 
+    /// The bugs around a sole voter with a peer list.
+    pub const OF_SOLE_VOTERS: &[Bug] = &[
+        Bug::PeerListNotAsked,
+        Bug::SeparateClusterServes,
+        Bug::GrownMinorityServes,
+        Bug::JoiningFirstMemberIgnored,
+        Bug::UnconfirmedMemberIgnored,
+    ];
+
+    /// The bugs with which one slow member delays the cluster.
+    pub const OF_SLOW_MEMBERS: &[Bug] =
+        &[Bug::SlowestDiskCounts, Bug::ReplayingServerPreferred, Bug::ReplayingServerCampaigns];
+
     /// The bugs that the simulator must catch. For the others, the situation is too rare there, and only
     /// `raft-core/tests/planted.rs` or the model checker catches them.
     pub fn simulated() -> impl Iterator<Item = Bug> {
@@ -412,6 +441,7 @@ impl Bug {
                     | Bug::AppliedLevelReported
                     | Bug::LaterMemberWitnesses
                     | Bug::SecondClusterFounded
+                    | Bug::UnconfirmedMemberIgnored
                     | Bug::SnapshotKeepsConflict
                     | Bug::WatchSplitsRevision
                     | Bug::RevokedTokenWorks
