@@ -1,20 +1,25 @@
-"""A single node is restarted with a peer list of three.
+"""A single node is restarted with a peer list.
 
-The simulator has the variations (`raft-sim/src/world/procedures.rs`).
+The simulator has the variations (`raft-sim/src/world/sole_voters.rs`).
 """
 
+import pytest
 from raft_harness import MakeCluster, eventually
+from raft_harness.cluster import Cluster, if_reachable
+from raft_harness.tls import TlsCluster
+
+
+def write_as_single_node(cluster, key):
+    nodes, cluster.nodes = cluster.nodes, cluster.nodes[:1]
+    cluster[0].start().set_eventually(key, 1)
+    cluster[0].stop()
+    cluster.nodes = nodes
 
 
 def test_a_single_node_adds_its_peer_list_and_keeps_its_data(make_cluster: MakeCluster) -> None:
     cluster = make_cluster()
-    nodes = cluster.nodes
-    first, second, _ = nodes
-    cluster.nodes = [first]
-    first.start().set_eventually("kept", 1)
-    first.stop()
-
-    cluster.nodes = nodes
+    first, second, _ = cluster
+    write_as_single_node(cluster, "kept")
     first.start().wait_healthy()
     eventually(lambda: "not_replicated" in first.problem_codes(), "it says that the data is on one node")
     assert "on one node only" in str(first.status()["problems"])
@@ -28,3 +33,31 @@ def test_a_single_node_adds_its_peer_list_and_keeps_its_data(make_cluster: MakeC
     first.kill()
     second.set_eventually("later", 2)
     assert second.store()["kept"] == 1
+
+
+@pytest.mark.parametrize("kind", [Cluster, pytest.param(TlsCluster, marks=pytest.mark.full)])
+def test_a_member_on_the_directory_of_a_single_node_acknowledges_nothing(make_cluster, kind):
+    cluster = make_cluster(kind=kind)
+    first = cluster[0]
+    write_as_single_node(cluster, "trial")
+    first.take_disk_image()
+    first.wipe()
+    cluster.start()[0].set_eventually("real", 1)
+    first.stop()
+    first.copy_data(real := cluster.directory / "real")
+    first.restore_disk_image()
+
+    first.start()
+    assert (
+        eventually(lambda: if_reachable(lambda: first.http.set_key("lost", 1).status), "it responds") == 503
+    )
+    eventually(lambda: len(first.member_roles()) == 3, "it has added its peer list")
+    assert (first.http.set_key("lost", 1).status, first.http.get("/api/get/real").status) == (503, 503)
+    assert first.store() == {"trial": 1}
+    assert "not_replicated" not in first.problem_codes()
+    assert "restart it on the right one" in first.why()["reasons"][0]["advice"]
+
+    first.stop()
+    first.wipe()
+    real.rename(first.data)
+    assert cluster.start().assert_stores_equal() == {"real": 1}

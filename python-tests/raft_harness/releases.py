@@ -15,8 +15,9 @@ from raft_harness.process import REPOSITORY
 
 _RELEASE_0_4 = "58e2f575"
 _RELEASE_0_5 = "ee4279e2"
-PREVIOUS_RELEASE = "aa4c1e29"
-PREVIOUS_VERSION = "0.6.0"
+_RELEASE_0_6 = "aa4c1e29"
+PREVIOUS_RELEASE = "0265dd79"
+PREVIOUS_VERSION = "0.7.0"
 _UNOPTIMISED = "MATURIN_PEP517_ARGS=--profile dev", "CARGO_PROFILE_DEV_DEBUG=0"
 _RELEASES = REPOSITORY / "target/releases"
 
@@ -30,12 +31,21 @@ def _build(commit: str, *command: str | Path) -> None:
     run(*command, cwd=directory, timeout=3000)
 
 
+def _server(commit: str) -> Path:
+    binary = _RELEASES / commit / "target/quick/raft-server"
+    if not binary.exists():
+        _build(commit, "cargo", "build", "--locked", "--profile=quick", "--target-dir=target")
+    return binary
+
+
 def previous_server() -> Path:
     """Returns the server of the previous release."""
-    binary = _RELEASES / PREVIOUS_RELEASE / "target/quick/raft-server"
-    if not binary.exists():
-        _build(PREVIOUS_RELEASE, "cargo", "build", "--locked", "--profile=quick", "--target-dir=target")
-    return binary
+    return _server(PREVIOUS_RELEASE)
+
+
+def server_of_0_6() -> Path:
+    """The last release with an earlier cluster version, at which an upgrade can be held."""
+    return _server(_RELEASE_0_6)
 
 
 def _package(commit: str, *variables: str) -> Path:
@@ -49,6 +59,11 @@ def previous_package() -> Path:
     """Returns a directory for PYTHONPATH with the previous release's raft_py, unoptimised. Its wheel can be
     unzipped there."""
     return _package(PREVIOUS_RELEASE, *_UNOPTIMISED)
+
+
+def package_of_0_6() -> Path:
+    """An unoptimised 0.6.0, the last release that leaves private attributes out of an object's digest."""
+    return _package(_RELEASE_0_6, *_UNOPTIMISED)
 
 
 def package_of_0_5() -> Path:

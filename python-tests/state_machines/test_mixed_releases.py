@@ -13,7 +13,7 @@ from raft_harness.inventory import Inventory
 from raft_harness.ledger import LedgerNode
 from raft_harness.ports import free_ports
 from raft_harness.python_binding import make_leader
-from raft_harness.releases import previous_package
+from raft_harness.releases import package_of_0_6, previous_package
 from raft_harness.seeds import seed
 from raft_py import Batch, RaftClient
 
@@ -88,10 +88,10 @@ def test_both_releases_lead_and_read_each_others_snapshots(make_cluster, old_nod
 @pytest.mark.long
 @pytest.mark.deadline(4000)
 def test_an_upgrade_and_its_rollback_replace_no_replica_with_a_private_cache(make_cluster):
-    """The previous release leaves such a cache out of its digest, so the releases disagree about it."""
+    """0.6.0 leaves such a cache out of its digest, so the releases disagree about it."""
     cluster, done = make_cluster(kind=InventoryCluster), threading.Event()
     for node in cluster.nodes:
-        node.program, node.package = cached_prices, previous_package()
+        node.program, node.package = cached_prices, package_of_0_6()
     cluster.start(60)
     prices = cached_prices.Prices()
     with RaftClient(cluster.endpoints.split(","), timeout=60, shared={"prices": prices}) as client:
@@ -105,7 +105,7 @@ def test_an_upgrade_and_its_rollback_replace_no_replica_with_a_private_cache(mak
         with ThreadPoolExecutor() as pool:
             sales = pool.submit(load)
             try:
-                for node, package in [(node, it) for it in (None, previous_package()) for node in cluster]:
+                for node, package in [(node, it) for it in (None, package_of_0_6()) for node in cluster]:
                     assert "halted" not in node.log_text(), node
                     node.stop()
                     node.package = package
