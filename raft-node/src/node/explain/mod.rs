@@ -123,8 +123,8 @@ fn of_peer(NodeView { config, replica, states, .. }: NodeView<'_>, peer: &NodeId
     reasons.extend(peers::second_process(peer, states));
     reasons.extend(lost_data::peer_rolled_back(consensus, peer));
     reasons.extend(peer_reachability::unreachable(config, consensus, peer, states));
-    // If this node is not a member, the refusals of its peers add nothing.
-    if !is_superseded && consensus.removed().is_none() {
+    // If this node is not a member, or has a separate cluster, the refusals of its peers add nothing.
+    if !is_superseded && consensus.removed().is_none() && consensus.peer_in_competing_cluster().is_none() {
         let refusal = consensus.admission().refusals().get(peer);
         reasons.extend(refusal.and_then(|refusal| peers::unwelcome(config, consensus, peer, refusal)));
     }
@@ -181,6 +181,12 @@ fn summary(config: &Config, consensus: &Consensus, reasons: &[Reason]) -> String
         // Every caller gets this one as the error of a request.
         (None, Some(Reason { code, detail, .. })) => {
             format!("{} has no leader: {}", config.node_id, without_object_error(code, detail))
+        }
+        (None, None) if consensus.awaits_handshakes() => {
+            format!(
+                "{} has no leader: it has just started, and waits for its peers to respond",
+                config.node_id
+            )
         }
         (None, None) => format!("{} has no leader: an election is in progress", config.node_id),
     }
