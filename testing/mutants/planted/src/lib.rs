@@ -316,6 +316,8 @@ bugs! {
     HealingDropsLaterCommands,
     /// The sessions do not get the responses to the commands that a healed object has skipped.
     HealingLosesResponses,
+    /// A follower keeps its state of an object in memory, although an operator has chosen the leader's.
+    RepairIgnored,
     /// The leader's digest of a snapshot stands against all others (`replica/snapshots/comparison.rs`).
     LeadersDigestWins,
     /// A replica is outvoted although the members run different code.
