@@ -85,6 +85,8 @@ def daemon():
         with client:
             use(client)
     asyncio.run(read(awaited))
+    watches[0].close()
+    watches.clear()
     garbage.clear()
     gc.collect()
     assert [end.recv(9) for end in ends] == [b"reply"] * 80
@@ -93,6 +95,9 @@ with solo() as node:
     inherited, awaited = RaftClient([address], timeout=TIMEOUT), AsyncRaftClient([address], timeout=TIMEOUT)
     use(inherited)
     asyncio.run(read(awaited))
+    loop = asyncio.new_event_loop()
+    watches = [loop.run_until_complete(awaited.watch("unchanged")) for _ in range(3)]
+    loop.run_until_complete(watches[0].next(0.01))
     # An event loop of the parent can hold the last reference to such a queue.
     garbage = [inherited.watch("k"), inherited.lease(60), raft_py._native.Results()]
     print(fork(daemon))

@@ -260,9 +260,12 @@ def test_closing_an_async_watch_ends_it_on_the_node(make_cluster: MakeCluster) -
     async def main(cluster: Cluster) -> None:
         async with AsyncRaftClient([cluster[0].address], timeout=TIMEOUT) as client:
             watches = [await client.watch("k") for _ in range(3)]
+            reader = asyncio.create_task(watches[0].next())
             assert await watches[-1].next(0.01) is None
             for watch in watches:
                 watch.close()
+            await asyncio.wait([reader])
+            assert "closed" in str(reader.exception())
             await asyncio.to_thread(eventually, lambda: watchers(cluster) == 0, "the watches have ended")
 
     asyncio.run(main(make_cluster(1).start()))

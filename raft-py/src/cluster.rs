@@ -287,7 +287,7 @@ impl Cluster {
 
     /// Waits for the changes of a watcher that follow the revision `after`, which Python has taken.
     fn next_changes(&self, py: Python<'_>, watcher: &AsyncWatcher, after: u64, wait: Wait) -> Outcome {
-        let watcher = Arc::clone(&watcher.watcher);
+        let watcher = watcher.open().map_err(|failure| to_py_err(py, failure))?;
         let work = |_| async move { watcher.lock().await.next(after).await };
         self.call(py, Options::default(), Some(wait), work, |py, found| {
             Ok(changes(py, &changes_to_json(&found))?.unbind())

@@ -25,13 +25,16 @@ type Completions = Mailbox<(Py<PyAny>, ToPyResult)>;
 
 /// An in-flight call.
 #[pyclass(frozen, module = "raft_py._native")]
-pub(crate) struct Task(AbortHandle);
+pub(crate) struct Task(AbortHandle, raft_fork::Process);
 
 #[pymethods]
 impl Task {
     /// Cancels the call. It has no result after this, unless it has already ended.
     fn cancel(&self) {
-        self.0.abort();
+        // A forked child would write to a descriptor of its parent's runtime.
+        if self.1.is_here() {
+            self.0.abort();
+        }
     }
 }
 
@@ -58,7 +61,7 @@ impl CompletionQueue {
                 });
             }
         });
-        (Box::pin(call.map(drop)), Task(abort))
+        (Box::pin(call.map(drop)), Task(abort, raft_fork::Process::here()))
     }
 }
 

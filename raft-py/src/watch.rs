@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use pyo3::prelude::*;
 use raft_fork::sync;
+use raft_node::blocking::wait::ProcessLocal;
 use raft_node::blocking::{self, BlockingStore, Changes, Failure};
 use raft_node::store::{Watch, WatchRequest};
 use tokio::sync::Mutex;
@@ -86,7 +87,8 @@ pub(crate) fn watch(
 /// Follows the changes of some keys, for asyncio. `Cluster.next_changes` waits for them.
 #[pyclass(frozen, module = "raft_py._native")]
 pub(crate) struct AsyncWatcher {
-    pub(crate) watcher: Arc<Mutex<RedeliveringWatcher>>,
+    /// `None` after it was closed.
+    watcher: sync::Mutex<Option<SharedWatcher>>,
     /// The revision at which the watch began.
     #[pyo3(get)]
     began: u64,
@@ -95,9 +97,26 @@ pub(crate) struct AsyncWatcher {
 impl From<Watch> for AsyncWatcher {
     fn from(watcher: Watch) -> AsyncWatcher {
         let began = watcher.revision().0;
-        AsyncWatcher { began, watcher: Arc::new(Mutex::new(RedeliveringWatcher { watcher, last: None })) }
+        let watcher = ProcessLocal::new(Mutex::new(RedeliveringWatcher { watcher, last: None }));
+        AsyncWatcher { began, watcher: sync::Mutex::new(Some(Arc::new(watcher))) }
     }
 }
+
+impl AsyncWatcher {
+    pub(crate) fn open(&self) -> Result<SharedWatcher, Failure> {
+        self.watcher.lock().clone().ok_or_else(|| closed("this watch"))
+    }
+}
+
+#[pymethods]
+impl AsyncWatcher {
+    /// Ends the watch once no call waits for it, even if a traceback still refers to this object.
+    fn close(&self) {
+        self.watcher.lock().take();
+    }
+}
+
+type SharedWatcher = Arc<ProcessLocal<Mutex<RedeliveringWatcher>>>;
 
 /// A watcher that redelivers its last changes until Python has taken them. An event loop may end before that.
 pub(crate) struct RedeliveringWatcher {

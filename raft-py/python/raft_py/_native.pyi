@@ -148,6 +148,7 @@ class Watcher:
 
 @final
 class AsyncWatcher:
+    def close(self) -> None: ...
     @property
     def began(self) -> int: ...
 

@@ -24,6 +24,7 @@ from raft_py._errors import (
 from raft_py._generics import M, NamedTuple
 from raft_py._kv.handle import Handle
 from raft_py._kv.requests import key_value, parameter, text
+from raft_py._native import Process
 from raft_py._platform import call_in_loop
 from raft_py._types import KeyValue
 
@@ -211,13 +212,12 @@ async def open_async_watch(
 class AsyncWatch(_Watch[M]):
     """A `Watch` for `async for`."""
 
-    __slots__ = ("_handle", "_is_closed", "_last", "_native", "_pending")
+    __slots__ = ("_handle", "_is_closed", "_last", "_native", "_pending", "_process")
 
     def __init__(self, client: Handle, native: _native.AsyncWatcher, model: type[M] | None = None) -> None:
         super().__init__(model)
-        self._handle, self._is_closed = client, False
-        self._native: _native.AsyncWatcher | None = native
-        self._last = native.began
+        self._handle, self._native, self._is_closed = client, native, False
+        self._last, self._process = native.began, Process()
         # It continues when `next` gives up, so that an outage is measured across calls.
         self._pending: asyncio.Task[Any] | None = None
 
@@ -262,13 +262,12 @@ class AsyncWatch(_Watch[M]):
 
     def close(self) -> None:
         """Ends the watch. Waiting calls raise `NotRunningError`."""
-        # The node's watch ends when the native one is dropped.
-        self._is_closed, self._native = True, None
+        self._is_closed = True
+        self._native.close()
         self._cancel()
-        self._pending = None
 
     def _cancel(self) -> None:
-        if (pending := self._pending) is not None and not pending.done():
+        if (pending := self._pending) is not None and not pending.done() and self._process.is_here():
             call_in_loop(pending.get_loop(), pending.cancel)
 
     async def __aenter__(self) -> Self:
