@@ -1,5 +1,6 @@
 //! Windows 10 and later.
 
+pub mod child;
 pub mod clock;
 pub(crate) mod fs;
 pub(crate) mod net;

@@ -1,0 +1,3 @@
+//! Child processes for tokio.
+
+pub use tokio::process::{Child, ChildStderr, ChildStdin, ChildStdout, Command};
