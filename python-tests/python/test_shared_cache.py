@@ -290,5 +290,6 @@ def test_an_invalid_endpoint_is_a_configuration_error(location: str) -> None:
     with pytest.raises(ConfigError, match="HOST:PORT") as raised:
         Blocking(location)
     assert isinstance(raised.value, BadRequestError)  # Programs for 0.6.0 catch this.
+    assert ("URL of Redis" in str(raised.value)) == location.startswith("redis")
     assert ("database numbers" in str(raised.value)) == ("/" in location)
     assert "secret" not in str(raised.value)

@@ -79,9 +79,9 @@ pub struct Status {
 #[non_exhaustive]
 pub struct Readiness {
     /// Whether the node has caught up with a leader, the next two fields are true, no object is starting, and
-    /// no migration is due or running.
+    /// no migration is due or running. Failed objects and members that are down do not delay this.
     pub complete: bool,
-    /// Whether the node expects no further increase of the cluster version.
+    /// Whether the cluster version is the highest that the node and its connected members support.
     pub cluster_version_raised: bool,
     /// Whether the node has its final role in a committed configuration, and has that on its disk.
     pub configuration_durable: bool,

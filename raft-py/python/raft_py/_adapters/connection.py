@@ -100,6 +100,8 @@ def _new_client(endpoints: tuple[str, ...]) -> RaftClient:
         return RaftClient(endpoints or None)
     except BadRequestError as error:
         message = str(error)
+        if any(endpoint.startswith(("redis://", "rediss://")) for endpoint in endpoints):
+            message = "the location is a URL of Redis: replace it with raft://state.node or raft://HOST:PORT"
         if any(re.search(r"/\d+/?$", endpoint) for endpoint in endpoints):
             message += (
                 ". There are no database numbers: remove the number, and separate applications with the "
