@@ -49,9 +49,9 @@ impl World {
             self.pass(self.now + Duration::from_secs(2));
         }
         self.pass_until("has all hosts, and no second one", |world| {
-            members.iter().all(|at| world.cluster_of(*at).is_some()) || world.clusters().len() > 1
+            members.iter().all(|at| world.cluster_of(*at).is_some()) || world.has_second_cluster()
         });
-        let kept = if self.clusters().len() > 1 { self.keep_one_cluster(first) } else { first };
+        let kept = if size > 3 && self.has_second_cluster() { self.keep_one_cluster(first) } else { first };
         self.disaster().checks.durable.extend(written.filter(|_| kept == first));
         self.await_health();
         if size > 2 && kept == first && self.draw(0, 1) == 0 {
@@ -66,6 +66,13 @@ impl World {
 
     fn clusters(&self) -> BTreeSet<ClusterId> {
         self.serving_hosts().into_iter().filter_map(|at| self.cluster_of(at)).collect()
+    }
+
+    /// Whether the new hosts have elected their own leader. If it has committed nothing, they report a fork.
+    fn has_second_cluster(&self) -> bool {
+        let has_forked =
+            |at| self.consensus(at).is_some_and(|it| it.cluster_id().is_none() && it.fork().is_some());
+        self.clusters().len() > 1 || self.serving_hosts().into_iter().any(has_forked)
     }
 
     /// Checks that only one of two clusters acknowledges writes. Then keeps that one or the first host's, as
