@@ -53,15 +53,18 @@ def test_they_behave_as_in_plain_python_across_restarts_but_reads_insert_nothing
 
 @pytest.mark.full
 @pytest.mark.parametrize("workers", [False, True])
-def test_a_defaultdict_to_which_the_program_refers_is_not_replaced(tmp_path: Path, workers: bool) -> None:
+def test_a_read_inserts_nothing_although_the_program_has_the_initial_value(
+    tmp_path: Path, workers: bool
+) -> None:
     class Pages(Visits):
-        def pages(self) -> list[int]:
-            return list(self.by_page)
+        def pages(self) -> dict[int, list[str]]:
+            return {page: list(users) for page, users in self.by_page.items()}
 
-    credit = (visits := Pages()).credit
+    initial = (visits := Pages()).by_page
+    initial[1]["bob"] = 1
     with solo(shared={"visits": visits}, data_dir=tmp_path, workers=workers):
         visits.visit(1, "ann")
-        assert (credit, visits.count(9, "eve"), visits.pages()) == ({"ann": 9}, 0, [1])
+        assert (visits.count(9, "eve"), visits.count(1, "eve"), visits.pages()) == (0, 0, {1: ["bob", "ann"]})
 
 
 @pytest.mark.full

@@ -28,8 +28,11 @@ class CorrectedFlags(Flags):
         self.rules = []
 
     @functools.cached_property
-    def _compiled(self):
+    def _patterns(self):
         return {}
+
+    def matches(self, text):
+        return [it for it in self.rules if self._patterns.setdefault(it, re.compile(it)).match(text)]
 
 
 def matches(cluster):
@@ -47,10 +50,13 @@ def fail_a_snapshot(cluster):
 def test_the_object_continues_and_the_advice_loses_nothing(tmp_path, size):
     with ObjectCluster(tmp_path, size) as cluster:
         cluster.restart_all(flags=Flags)
+        cluster.nodes[0].snapshot()  # Its `_compiled` would hide a property of that name.
         fail_a_snapshot(cluster)
         eventually(lambda: "snapshot_failed" in cluster.problems(0), "it is reported")
         report = str(cluster.nodes[0].explain()["reasons"])
-        assert re.search("_compiled.*cached_property.*restart each node, and take a snapshot", report)
+        assert re.search(
+            "_compiled.*cached_property with a new name.*restart each node, and take a snapshot", report
+        )
         assert b"\nraft_snapshot_failed 1\n" in cluster.get(0, "/metrics").body
         assert cluster.objects[0]["flags"].add("an") == 2
         for n in range(size):

@@ -24,7 +24,6 @@ from raft_py._errors import (
 from raft_py._generics import M, NamedTuple
 from raft_py._kv.handle import Handle
 from raft_py._kv.requests import key_value, parameter, text
-from raft_py._native import Process
 from raft_py._platform import call_in_loop
 from raft_py._types import KeyValue
 
@@ -217,7 +216,7 @@ class AsyncWatch(_Watch[M]):
     def __init__(self, client: Handle, native: _native.AsyncWatcher, model: type[M] | None = None) -> None:
         super().__init__(model)
         self._handle, self._native, self._is_closed = client, native, False
-        self._last, self._process = native.began, Process()
+        self._last, self._process = native.began, _native.Process()
         # It continues when `next` gives up, so that an outage is measured across calls.
         self._pending: asyncio.Task[Any] | None = None
 

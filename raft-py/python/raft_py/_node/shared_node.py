@@ -24,7 +24,6 @@ from raft_py._node.hosting_code import CodeRecord, HostingCode, time_of_loading
 from raft_py._node.local_node import LocalNode
 from raft_py._node.node_backend import NodeBackend, NodeConfig
 from raft_py._node.own_address import own_address
-from raft_py._objects.collections_codec import guard_reads
 from raft_py._objects.execution_context import context
 from raft_py._objects.remote_objects import bind, instances, make_proxy
 from raft_py._objects.replicated import check_unclaimed, parts_of
@@ -265,8 +264,7 @@ def _create_replica(part: Any) -> object:
         replica = kind.__new__(kind)
     except TypeError:  # It has parameters.
         replica = object.__new__(kind)
-    guard_reads(attributes := getattr(part, "__dict__", {}))  # Afterwards, each value has two references.
-    for name, value in attributes.items():
+    for name, value in getattr(part, "__dict__", {}).items():
         if name != "db" or type(vars(replica).get(name)) is not type(value):  # See `Database.__new__`.
             vars(replica)[name] = value
     for _, slot in inspect.getmembers(kind, inspect.ismemberdescriptor):

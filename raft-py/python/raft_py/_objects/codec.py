@@ -207,7 +207,9 @@ class Codec:
         )
         if self.is_strict:
             raise TypeError(f"has {why}")
-        warn_in_background(f"The program uses {why}", once=f"{kind.__qualname__}.{attribute}")
+        warn_in_background(
+            f"The program uses {why}", once=f"{kind.__qualname__}.{attribute}", is_visible=True
+        )
 
     def _unencodable(self, value: Any, what: str, error: Exception) -> TypeError:
         if isinstance(error, TypeError):

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import copy
+import gc
 import sys
 from collections import Counter, OrderedDict, defaultdict, deque
-from collections.abc import Callable
+from collections.abc import Callable, Container
+from types import FunctionType, ModuleType
 from typing import Any
 
 from raft_py import _native
@@ -46,13 +48,27 @@ class StateDefaultDict(defaultdict[Any, Any]):
         return repr(self.copy())
 
 
-def guard_reads(holder: dict[Any, Any]) -> None:
-    """Converts each value that is a `defaultdict` to a `StateDefaultDict`, if nothing else refers to it.
-    Python cannot change its class in place, and other references would miss the changes of a copy."""
+def guard_reads(holder: dict[Any, Any], unshared: Container[int] = ()) -> None:
+    """Converts each value that is a `defaultdict` to a `StateDefaultDict`, if nothing else refers to it, or
+    its ID is in `unshared`. Python cannot change its class in place, and other references would miss the
+    changes of a copy."""
     for key in list(holder):
-        if type(holder.get(key)) is defaultdict and _reference_count(holder, key) == _ONE_REFERENCE:
+        if type(holder.get(key)) is defaultdict and (
+            _reference_count(holder, key) == _ONE_REFERENCE or id(holder.get(key)) in unshared
+        ):
             holder[key] = StateDefaultDict(holder[key].default_factory, holder[key])
-            guard_reads(holder[key])
+            guard_reads(holder[key], unshared)
+
+
+def unshared_in(state: object) -> set[int]:
+    """Returns the IDs of the values that a state holds in only one place."""
+    counts: Counter[int] = Counter()
+    pending = [state]
+    while pending:
+        counts[id(value := pending.pop())] += 1
+        if counts[id(value)] == 1 and not isinstance(value, (type, FunctionType, ModuleType)):
+            pending += filter(gc.is_tracked, gc.get_referents(value))
+    return {key for key, count in counts.items() if count == 1}
 
 
 def _reference_count(holder: dict[Any, Any], key: Any) -> int:

@@ -17,7 +17,7 @@ from typing import Any, NamedTuple
 
 from raft_py._log import warn_in_background, warn_visibly_once
 from raft_py._objects.class_traits import cached_properties
-from raft_py._objects.collections_codec import guard_reads
+from raft_py._objects.collections_codec import guard_reads, unshared_in
 from raft_py._objects.machine_protocol import has_method, setting
 
 _ITEMS = "[items]"
@@ -80,11 +80,12 @@ class ObjectState:
             return None
         return sorted(cached_properties(self._kind))
 
-    def guard_defaultdicts(self) -> None:
-        """Keeps reads from inserting keys into the attributes that are a `defaultdict`."""
+    def guard_defaultdicts(self, initial: object = None) -> None:
+        """Keeps reads from inserting keys into the attributes that are a `defaultdict`. At the start, only
+        references from the `initial` state count: a restart detaches those of the program anyway."""
         attributes = self._attributes()
         if defaultdict in map(type, attributes.values()):
-            guard_reads(attributes)
+            guard_reads(attributes, () if initial is None else unshared_in(initial))
 
     @contextlib.contextmanager
     def without_caching(self) -> Iterator[None]:

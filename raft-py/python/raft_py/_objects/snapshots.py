@@ -42,13 +42,13 @@ class Snapshots:
         self.is_large = False
         """Whether the state was above the budget when it was last encoded."""
         self._omits_values = False
-        self.guard_defaultdicts()
+        self.guard_defaultdicts(parts)
         self.initial = b"".join(self.encode(b"0", with_references=True))
 
-    def guard_defaultdicts(self) -> None:
+    def guard_defaultdicts(self, initial: object = None) -> None:
         """Keeps reads from inserting keys."""
         for state in self._states.values():
-            state.guard_defaultdicts()
+            state.guard_defaultdicts(initial)
 
     @contextlib.contextmanager
     def without_caching(self) -> Iterator[None]:
