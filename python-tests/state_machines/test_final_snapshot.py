@@ -255,6 +255,28 @@ def test_the_advice_for_a_renamed_attribute_works_with_and_without_data(host, ca
         shutil.rmtree(host.data_dir)
 
 
+@pytest.mark.full
+def test_the_advice_to_merge_keeps_the_commands_from_before_and_after_a_rename(host, caplog):
+    class MergedBank:
+        def __init__(self):
+            self.balance = 0
+
+        def run_version(self, _):
+            self.balance += vars(self).pop("total", 0)
+
+        @replicated
+        def deposit(self, amount):
+            self.balance += amount
+
+    for bank in Bank(), MergedBank():
+        with host.node(bank):
+            bank.deposit(5)
+    eventually(lambda: "merge the two values" in caplog.text, "it warns")
+    MergedBank.version = 2
+    with host.node(bank := MergedBank()):
+        assert vars(latest(bank)) == {"balance": 10}
+
+
 def slow_bank(wait):
     class SlowBank(Bank):
         is_stopping = False

@@ -10,6 +10,7 @@ import pytest
 from raft_harness import TIMEOUT, eventually
 from raft_harness.cli import run_client
 from raft_harness.object_cluster import ObjectCluster
+from raft_harness.python_binding import make_leader
 from raft_py import RaftClient, latest, replicated
 from raft_py.database import Database
 
@@ -83,6 +84,8 @@ def test_the_advice_after_a_deployment_without_a_version_repairs_the_replicas(cl
 
     advice = eventually(differences, "it is reported", interval=0.2)[0]["advice"]
     assert "deployment" in advice
+    query = "query", "--on", "it", "--consistency", "stale", '{"call": "total"}'
+    assert [run_client(cluster.nodes[n].address, *query).out for n in range(3)] == ["1\n", "1\n", "2\n"]
     done = follow(cluster, advice.replace("NAME", "it").replace("NODE", "n2"))
     assert (done.code, done.out) == (0, "replaced it on n0, n1 with the state of n2\n"), done
     assert totals(cluster) == [2, 2, 2]
@@ -91,6 +94,15 @@ def test_the_advice_after_a_deployment_without_a_version_repairs_the_replicas(cl
     assert kept == [{"count": 1}] * 2
     cluster.restart_all(it=FixedStock)
     assert totals(cluster) == [2, 2, 2]
+
+
+@pytest.mark.full
+def test_a_repair_that_timed_out_succeeds_with_a_longer_timeout(cluster):
+    start(cluster)
+    make_leader(cluster.nodes[1], "n1")
+    assert repair(cluster, "n1", "--timeout", "200ms").code != 0
+    assert repair(cluster, "n1").code == 0
+    assert totals(cluster) == [20] * 3
 
 
 @pytest.mark.full
