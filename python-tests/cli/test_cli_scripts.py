@@ -126,9 +126,12 @@ def test_ctrl_c_ends_a_waiter_by_the_signal_and_a_command_keeps_its_exit_code(cl
 @pytest.mark.full
 def test_a_command_that_handles_ctrl_c_outlasts_the_ttl(client_cli: Cli) -> None:
     script = """
-import os, signal, time
+import os, select, signal, time
 signal.signal(signal.SIGINT, lambda *_: os.write(1, b"handled"))
-input("ready")
+print("ready")
+# Python would delay the handler of a signal that arrives just before a blocking read.
+while not select.select([0], [], [], 0.05)[0]:
+    pass
 time.sleep(4)
 print("finished")
 """
