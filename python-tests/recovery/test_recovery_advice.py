@@ -188,7 +188,7 @@ def test_a_member_of_the_old_cluster_returns_after_a_recovery(filled: Cluster) -
     recover(filled, filled[0])
     assert_recovered(filled)
     filled.nodes.append(late)
-    advice(late.start(), "unwelcome", "move its data directory away, and start it with --join")
+    advice(late.start(), "removed", "directories aside, and start them with --join.*keep the new cluster")
     late.kill()
     move_away(late)
     join(late, filled[0].address)

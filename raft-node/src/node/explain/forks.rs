@@ -59,7 +59,7 @@ pub(in crate::node) const TWO_CLUSTERS_ADVICE: &str = "\
     If a node was started on the wrong data directory, restart it on the right one. Otherwise choose the \
     cluster whose data you want to keep: stale reads show each node's. Stop all nodes of the other cluster, \
     move their data directories aside, and start them with --join and the address of a node that you keep, \
-    instead of --peers";
+    instead of --peers. After a recovery or a restore, keep the new cluster";
 
 /// Explains a node that refuses requests, because another cluster has it as a member.
 pub(super) fn second_cluster(consensus: &Consensus) -> Option<Reason> {

@@ -3,7 +3,7 @@
 use raft_core::consensus::{Consensus, MemberRole, Refusal, Removed};
 use raft_core::types::{LogIndex, NodeId};
 
-use super::{Reason, others};
+use super::{Reason, TWO_CLUSTERS_ADVICE, others};
 use crate::node::members;
 use crate::settings::config::Config;
 
@@ -65,6 +65,17 @@ pub(super) fn removed(config: &Config, consensus: &Consensus) -> Option<Reason> 
     let detail = match consensus.removed()? {
         Removed::ToldBy(peer, index) if consensus.configuration_index() == LogIndex::ZERO => {
             return Some(never_added(config, consensus, &peer, index));
+        }
+        Removed::ToldBy(peer, _)
+            if consensus.admission().refusals().get(&peer).is_some_and(Refusal::is_other_cluster) =>
+        {
+            let detail = format!("{peer} is in another cluster, of which this node is not a member");
+            return Some(Reason::about(
+                &config.node_id,
+                "removed",
+                detail,
+                format!("{TWO_CLUSTERS_ADVICE}."),
+            ));
         }
         // A joining node replays configurations from before it was added.
         Removed::ByLog(_) if consensus.leader().is_some() && !consensus.admission().is_admitted() => {

@@ -76,8 +76,8 @@ pub(super) fn unwelcome(
             ),
         },
         Refusal::There(HelloRejection::OtherCluster { .. }) => format!(
-            "{TWO_CLUSTERS_ADVICE}. After a recovery or a restore, keep the new cluster. If the clusters are \
-             meant to be separate, both use the address {address}: correct --peers."
+            "{TWO_CLUSTERS_ADVICE}. If the clusters are meant to be separate, both use the address \
+             {address}: correct --peers."
         ),
         // `removed` explains this.
         Refusal::There(HelloRejection::Removed { .. }) => return None,
