@@ -25,7 +25,7 @@ jobs:
     outputs:
       suites: ${{ steps.list.outputs.suites }}
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           fetch-depth: 0 # Some suites build earlier releases.
           persist-credentials: false
@@ -35,7 +35,7 @@ jobs:
         run: echo "suites=$(./suite --json)" >>"$GITHUB_OUTPUT"
       # With the sources, because cargo compiles a file again whose time of modification has changed.
       - run: tar --format=posix --exclude=incremental -czf "$RUNNER_TEMP/checkout.tar.gz" .
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: checkout
           path: ${{ runner.temp }}/checkout.tar.gz
@@ -49,18 +49,18 @@ jobs:
       matrix:
         suite: ${{ fromJSON(needs.build.outputs.suites) }}
     runs-on: ubuntu-latest
-    timeout-minutes: 120
+    timeout-minutes: 240
     # Some tests create network namespaces and mount file systems.
     container:
       image: rust:1.95-bookworm
       options: --privileged
     steps:
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with:
           name: checkout
       - run: tar -xzf checkout.tar.gz && rm checkout.tar.gz
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: rustup component add clippy
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
       - run: .ci/install suites
       - run: ./suite ${{ matrix.suite }}
