@@ -1,9 +1,9 @@
 """Runs the tests that ./test leaves out, in named suites that share one build.
 
     ./suite                    lists the suites
-    ./suite cluster python     runs these
-    ./suite all                runs all
-    ./suite python -- -k lock  passes the arguments after `--` to pytest
+    ./suite cluster manual     runs these
+    ./suite change             runs a group: `change`, `release`, `packaging` or `all`
+    ./suite scale -- -k lock   passes the arguments after `--` to pytest
 
 The build has the profile RAFT_PROFILE. The default is `release` if a suite has long tests, because they
 assert durations, and otherwise `quick`.
@@ -31,6 +31,7 @@ class Suite:
     """A table of suites.toml."""
 
     name: str
+    group: str
     about: str
     full: Sequence[str] = ()
     long: Sequence[str] = ()
@@ -38,8 +39,8 @@ class Suite:
 
 
 def load() -> dict[str, Suite]:
-    tables = tomllib.loads((ROOT / "testing/suites.toml").read_text("utf-8"))
-    return {name: Suite(name, **table) for name, table in tables.items()}
+    groups = tomllib.loads((ROOT / "testing/suites.toml").read_text("utf-8"))
+    return {name: Suite(name, group, **table) for group in groups for name, table in groups[group].items()}
 
 
 def selection(suite: Suite, marker: str, suites: dict[str, Suite]) -> list[str]:
@@ -77,25 +78,29 @@ def run(chosen: Sequence[Suite], suites: dict[str, Suite], pytest_arguments: Seq
         results.append((all(outcomes), suite.name, time.monotonic() - began))
     print(f"\n== Summary, with the profile {os.environ['RAFT_PROFILE']}")
     for has_passed, name, seconds in results:
-        print(f"{'passed' if has_passed else 'FAILED':7} {name:17} {seconds:5.0f} s")
+        print(f"{'passed' if has_passed else 'FAILED':7} {name:14} {seconds:5.0f} s")
     return all(has_passed for has_passed, _, _ in results)
 
 
 def main(arguments: list[str]) -> int:
     suites = load()
+    choices = {name: [name] for name in suites}
+    for suite in suites.values():
+        choices.setdefault(suite.group, []).append(suite.name)
+    choices["all"] = list(suites)
     end = arguments.index("--") if "--" in arguments else len(arguments)
     parser = argparse.ArgumentParser("./suite", None, __doc__, formatter_class=argparse.RawTextHelpFormatter)
-    parser.add_argument("names", nargs="*", metavar="SUITE", help="a suite's name, or `all`")
+    parser.add_argument("names", nargs="*", metavar="SUITE", help="the name of a suite or a group")
     parser.add_argument("--json", action="store_true", help="list the names as JSON, for a CI matrix")
     given = parser.parse_args(arguments[:end])
-    if unknown := [name for name in given.names if name not in (*suites, "all")]:
-        parser.error(f"there is no suite named {unknown[0]!r}. Choose from: {', '.join(suites)}, all")
+    if unknown := [name for name in given.names if name not in choices]:
+        parser.error(f"there is no suite named {unknown[0]!r}. Choose from: {', '.join(choices)}")
     if given.json:
         print(json.dumps(list(suites)))
     elif not given.names:
-        print(*(f"{suite.name:17} {suite.about}" for suite in suites.values()), sep="\n")
+        print(*(f"{suite.group:10} {suite.name:14} {suite.about}" for suite in suites.values()), sep="\n")
     else:
-        names = suites if "all" in given.names else dict.fromkeys(given.names)
+        names = dict.fromkeys(name for choice in given.names for name in choices[choice])
         return 0 if run([suites[name] for name in names], suites, arguments[end + 1 :]) else 1
     return 0
 

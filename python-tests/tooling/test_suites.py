@@ -36,15 +36,29 @@ def test_a_failed_command_fails_the_run_but_not_the_later_suites(monkeypatch, ca
     monkeypatch.setattr(suites.os, "environ", {"PATH": ""})
     monkeypatch.setattr(suites, "succeeds", lambda command: command != "false")
     chosen = [
-        suites.Suite("bad", "", commands=["false", "true"]),
-        suites.Suite("good", "", commands=["true"]),
+        suites.Suite("bad", "change", "", commands=["false", "true"]),
+        suites.Suite("good", "change", "", commands=["true"]),
     ]
     assert not suites.run(chosen, {}, [])
     summary = [line.split()[:2] for line in capsys.readouterr().out.splitlines()[-2:]]
     assert summary == [["FAILED", "bad"], ["passed", "good"]]
 
 
-def test_contributing_names_only_suites_that_exist():
+def test_a_group_runs_each_of_its_suites_once(monkeypatch):
+    names = []
+    monkeypatch.setattr(suites, "run", lambda chosen, *_: names.extend(suite.name for suite in chosen))
+    suites.main(["platforms", "packaging", "manual"])
+    assert names == ["platforms", "packages", "manual"]
+
+
+def test_contributing_names_the_groups_and_their_suites():
     section = (REPOSITORY / "CONTRIBUTING.md").read_text().split("## Suites")[1].split("\n## ")[0]
-    cells = re.findall(r"^\| `[^|]*\| (.*\|.*) \|$", section, re.MULTILINE)
-    assert {name for cell in cells for name in re.findall(r"`([\w-]+)`", cell)} == set(SUITES)
+    groups, folders, _markers = (
+        [[re.findall(r"`([^`]+)`", cell) for cell in row.split("|")[1:3]] for row in table.splitlines()[2:]]
+        for table in section.split("\n\n")
+        if table.startswith("|")
+    )
+    listed = {name: group for (group,), names in groups for name in names}
+    assert listed == {name: suite.group for name, suite in SUITES.items()}
+    needed = {name for _, names in folders for name in names}
+    assert needed == {name for name, group in listed.items() if group == "change"}
