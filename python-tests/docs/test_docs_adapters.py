@@ -1,4 +1,4 @@
-"""Runs the pages on sessions and on moving from Redis, and the adapters' methods, with the frameworks."""
+"""Runs the adapters with the frameworks: their methods, and the settings in the README and the manual."""
 
 import http.cookiejar
 import json
@@ -271,3 +271,47 @@ def test_two_modules_move_a_packaged_application(packages: Path, tmp_path: Path)
         if name := FILE.match(block.text):
             (tmp_path / name[1]).write_text(block.text.replace("7300", str(port)))
     run([sys.executable, "-c", PACKAGED], env={**env, "DJANGO_SETTINGS_MODULE": "raft_settings"})
+
+
+CELERY_APPLICATION = """
+from celery import Celery
+from django.core.cache import cache
+
+app = Celery("mysite")
+app.config_from_object("django.conf:settings", namespace="CELERY")
+
+@app.task
+def read(key):
+    return cache.get(key)
+"""
+REQUEST = """
+from django.contrib.sessions.middleware import SessionMiddleware
+from django.core.cache import cache
+from mysite.celery import read
+
+cache.set("name", "Raft")
+assert read.delay("name").get(timeout=120) == "Raft"
+session = SessionMiddleware(print).SessionStore()
+session.create()
+assert session.cache_key in cache
+"""
+
+
+def test_the_settings_of_the_readme_replace_redis(packages: Path, tmp_path: Path) -> None:
+    env, (port,) = {"PYTHONPATH": str(packages), "HOME": str(tmp_path)}, free_ports(1)
+    run = partial(subprocess.run, cwd=tmp_path, env=env, check=True, timeout=300)
+    run([sys.executable, "-m", "django", "startproject", "mysite", "."])
+    state, settings, *_ = blocks(REPOSITORY / "README.md")
+    (tmp_path / "state.py").write_text(state.text.replace("7300", str(port)))
+    (tmp_path / "mysite/celery.py").write_text(CELERY_APPLICATION)
+    with (tmp_path / "mysite/settings.py").open("a") as file:
+        file.write(settings.text)
+    # As with the program `celery`, -P keeps the working directory out of the import path.
+    arguments = [sys.executable, "-P", "-m", "celery", "--app", "mysite", "worker", "--concurrency", "1"]
+    env["DJANGO_SETTINGS_MODULE"] = "mysite.settings"
+    worker = Process(arguments, tmp_path / "log", tmp_path, env)
+    try:
+        run([sys.executable, "manage.py", "shell", "-c", REQUEST])
+    finally:
+        kill_group(worker)
+        print(worker.output())

@@ -1,6 +1,6 @@
 """README.md: its commands print the output that it shows, and it links to every page.
 
-test_readme_python.py runs its Python.
+test_readme_python.py runs its Python, and test_docs_adapters.py its settings.
 """
 
 import os
@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 from raft_harness.c_toolchain import require_tools
-from raft_harness.doc_runner import PAGES, blocks, check, sessions
+from raft_harness.doc_runner import PAGES, check, sessions
 from raft_harness.namespaces import unavailable_reason
 from raft_harness.process import REPOSITORY
 
@@ -34,11 +34,11 @@ def test_two_of_three_replicas_continue(tmp_path: Path) -> None:
     check(session, tmp_path)
 
 
-def test_it_begins_with_the_commands_to_run_and_test() -> None:
-    assert blocks(README)[0].lines == ["cargo run --release -- cluster"]
-    first_screen = README.read_text().partition("\n## ")[0]
-    assert len(first_screen.splitlines()) <= 35
-    assert "`./test`" in first_screen
+def test_it_begins_with_the_settings_and_the_commands_to_run_and_test() -> None:
+    first_screen = README.read_text().splitlines()[:35]
+    assert "cargo run --release -- cluster" in first_screen
+    assert 'SESSION_ENGINE = "raft_py.django"' in first_screen
+    assert any("`./test`" in line for line in first_screen)
     assert os.access(REPOSITORY / "test", os.X_OK)
     manifest = tomllib.loads((REPOSITORY / "Cargo.toml").read_text())
     (default,) = manifest["workspace"]["default-members"]

@@ -37,14 +37,14 @@ def test_the_manuals_tests_leave_the_real_node_alone(tmp_path: Path, options: li
         done = subprocess.run(
             [sys.executable, "-m", "pytest", f"--basetemp={tmp_path / 'base'}", *options],
             cwd=project,
-            env={**clean_environment(), "TMPDIR": str(temporary)},
+            env={**clean_environment(), "HOME": str(project), "TMPDIR": str(temporary)},
             capture_output=True,
             text=True,
             check=False,
         )
         assert f" {4 if options else 2} passed" in done.stdout, done.stdout + done.stderr
         assert real.keys() == []
-    assert not (project / "raft-data").exists()
+    assert not (project / "visits-data").exists()
     assert list(temporary.iterdir()) == []
 
 
