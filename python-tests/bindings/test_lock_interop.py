@@ -4,8 +4,10 @@ The CLI is Rust's async lock, and C is its blocking one. raft-node tests the pai
 """
 
 import asyncio
+import os
 import secrets
 import signal
+import socket
 import subprocess
 import threading
 from concurrent.futures import ThreadPoolExecutor
@@ -138,6 +140,49 @@ def assert_waits(waiter, node, name):
     # A waiter that ignores the holder needs a moment to show it.
     with pytest.raises(TimeoutError):
         waiter.result(0.2)
+
+
+@pytest.mark.parametrize(
+    "hold", [python, *(pytest.param(it, marks=pytest.mark.full) for it in (python_async, c))]
+)
+def test_a_lock_names_its_holder_and_publishes_no_value(hold):
+    process = f"{socket.gethostname()} (pid {os.getpid()})"
+    with solo() as node, hold(node, "job", False), hold(node, "leader", True):
+        assert [item["value"] for item in queue(node, "job")] == [{"raft:holder": process}]
+        assert [item["value"] for item in queue(node, "leader")] == ["v"]
+        assert Election(node, "job").leader() is None
+        arguments = [server_binary(), "client", "--endpoints", node.address, "lock", "job", "--try"]
+        refused = subprocess.run(arguments, capture_output=True, text=True, timeout=TIMEOUT, check=False)
+        assert f"the lock job is held by {process}: retry later" in refused.stderr
+
+
+@pytest.mark.full
+def test_an_election_stores_and_returns_its_value_unchanged():
+    with solo() as node:
+        election = Election(node, "job", TTL)
+        for value in (None, "a (pid 1)", ["a", 2], {"raft:holder": "a", "port": 1}, b'{"raft:holder":"a"}'):
+            assert election.campaign(value, TIMEOUT)
+            assert node.get(*node.keys()) == election.leader() == value
+            election.resign()
+
+
+@pytest.mark.full
+def test_a_forked_child_names_itself(shared_cluster):
+    done = run(f"""
+        import os
+        from raft_py import Lock, RaftClient
+        client = RaftClient(["{shared_cluster[0].address}"], timeout={TIMEOUT})
+        lock = Lock(client, "forked", {TTL})
+        def check():
+            with lock:
+                print(f"(pid {{os.getpid()}})" in str(client.get(*client.keys("forked/"))), flush=True)
+        check()
+        if os.fork() == 0:
+            check()
+            os._exit(0)
+        os.wait()
+    """)
+    assert done.stdout.split() == ["True", "True"], done.stderr
 
 
 @pytest.mark.parametrize("first", INTERFACES)

@@ -23,6 +23,7 @@ VIEWS = {
     "objects": ([], "#no-objects", "no replicated objects"),
     "keys": ([], "#as-of", "1–2 · As of revision"),
     "keys?view=tree": ([], "#rows", "app/"),
+    "keys?view=tree&prefix=a": ([], "#largest", "app/ 1 key · 14 bytes"),
     "keys?contains=name": ([], "#rows", "app/name"),
     "keys?key=app/name": (["/api/raw"], "#outcome", "is a string"),
     "leases": (["/api/dashboard/leases"], "#no-leases", "There are no leases"),

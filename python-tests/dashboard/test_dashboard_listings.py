@@ -1,4 +1,4 @@
-"""The locks and TTLs in the dashboard's API."""
+"""The locks, folders and TTLs in the dashboard's API."""
 
 import pytest
 from raft_harness import LONG_ELECTION_TIMEOUTS, Cluster, etcd_data
@@ -47,3 +47,34 @@ def test_listed_keys_have_their_ttl(shared_cluster: Cluster) -> None:
         items = node.http.get("/api/dashboard/contents?prefix=ttl/").ok()["items"]
         assert {item["key"]: item.get("ttl_ms") for item in items} == ttls
         assert 0 < items[0]["remaining_ms"] <= 600_000 < items[2]["remaining_ms"]
+
+
+@pytest.mark.parametrize("last", [b"text", pytest.param(b"\xff", marks=pytest.mark.full)])
+def test_every_page_names_the_largest_folder(shared_cluster: Cluster, last: bytes) -> None:
+    http, top = shared_cluster[0].http, f"sizes-{last.hex()}/"
+    # The last folder spans three batches of the search, and the first batch ends with `last`.
+    names = [b"a/1", b"b/1", *(b"c/1/%d" % n for n in range(1021)), b"c/1/" + last]
+    keys = [top.encode() + name for name in names + [b"c/2/%d" % n for n in range(1100)]]
+    for start in range(0, len(keys), 120):
+        etcd_data.put(http, dict.fromkeys(keys[start : start + 120], b"12345"))
+    etcd_data.put(http, {f"{top}a-key-is-no-folder": bytes(100_000)})
+    largest = {"prefix": f"{top}c/", "keys": 2122, "bytes": sum(len(key) + 5 for key in keys[2:])}
+    first = {"prefix": f"{top}a/", "keys": 1, "bytes": len(keys[0]) + 5}
+    for after, folders, more in [("a", [first], True), ("b/", [largest], False), ("c/", [], False)]:
+        page = http.get(f"/api/dashboard/contents?folders=true&limit=2&prefix={top}&after={top}{after}").ok()
+        assert (page["folders"], page["largest_folder"], page["more"]) == (folders, largest, more)
+
+
+@pytest.mark.parametrize(("permits", "holders"), [([2, 2, 2, 4], [0, 1, 3]), ([21] * 22, range(21))])
+@pytest.mark.full
+def test_each_contender_applies_its_own_permits(shared_cluster: Cluster, permits, holders) -> None:
+    http = shared_cluster[0].http
+    leases = [etcd_data.grant(http, 1000 - n) for n in range(len(permits))]
+    for n, lease in enumerate(leases):
+        value = {"raft:holder": str(n), "permits": permits[n]}
+        http.post("/api/set", {"key": f"exports/{lease}", "value": value, "lease": lease}).ok()
+    (lock,) = http.get("/api/dashboard/leases?prefix=exports").ok()["locks"]
+    for lease in leases:
+        http.request("DELETE", f"/api/leases/{lease}").ok()
+    assert (lock["held"], lock["waiting"], lock["permits"]) == (len(holders), 1, max(permits))
+    assert [int(holder["process"]) for holder in lock["holders"]] == list(holders)[:20]

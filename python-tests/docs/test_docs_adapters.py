@@ -173,6 +173,7 @@ for call, *arguments in (
 
 
 DJANGO_REDIS = """
+import os
 from raft_py.django import RaftCache
 
 node = solo(request_timeout=60).start()
@@ -185,6 +186,7 @@ assert cache.delete_pattern("*", prefix="a:b") == 3
 with cache.lock("report", timeout=1000):
     assert not cache.lock("report", blocking=False).acquire() and other.lock("report").acquire()
     assert not cache.lock("report", blocking_timeout=0.01).acquire() and "report" in cache
+    assert f"(pid {os.getpid()}) ".encode() in cache.get("report")
 assert "report" not in cache
 """
 

@@ -186,5 +186,8 @@ def test_only_those_who_may_read_all_keys_see_the_log(make_cluster: MakeCluster,
     found = ask(made["token"], "GET", "/api/dashboard/contents?contains=SE")
     assert ([item["key"] for item in found["items"]], found["count"]) == (["app/a/sea", "etc/seed"], 2)
     found = ask(made["token"], "GET", "/api/dashboard/contents?folders=true")
-    assert found["folders"] == [{"prefix": "app/", "keys": 1}, {"prefix": "etc/", "keys": 1}]
+    assert found["folders"] == [
+        {"prefix": "app/", "keys": 1, "bytes": 10},
+        {"prefix": "etc/", "keys": 1, "bytes": 9},
+    ]
     assert node.http.get("/api/history").status == 401

@@ -263,6 +263,19 @@ def test_the_dashboard_hides_what_the_token_may_not_do(
 
 
 @pytest.mark.full
+def test_a_prefix_token_sees_the_store_size_but_only_its_own_folders(
+    guarded: Cluster, admin: RaftClient, open_dashboard: OpenDashboard
+) -> None:
+    admin.set("sizes/own/a", 1)
+    admin.set("sizes/other/a", bytes(1 << 20))
+    dashboard = open_dashboard(guarded[0])
+    log_in(dashboard, admin.add_token("sizes", role="read", prefixes=["sizes/own/"]))
+    dashboard.page.get_by_role("link", name="1.0 MiB").click()
+    expect(dashboard.find("#largest")).to_contain_text("sizes/ 1 key · 12 bytes", timeout=TIMEOUT_MS)
+    admin.delete(prefix="sizes/")
+
+
+@pytest.mark.full
 def test_the_dashboard_takes_the_token_to_another_node(
     guarded: Cluster, open_dashboard: OpenDashboard
 ) -> None:

@@ -8,7 +8,7 @@ use std::time::Duration;
 use raft_node::blocking::queue::{self, Completion, Job, Output, Queue};
 use raft_node::blocking::{Item, Value, watch_request};
 use raft_node::core::types::LogIndex;
-use raft_node::lock::NO_VALUE;
+use raft_node::lock::holder::lock_value;
 use serde_json::json;
 
 use crate::arguments::{self, CStrArg, DisplayName, HandlePtr, JSON, KEY, LOCK_NAME, QUERY, REQUEST};
@@ -423,7 +423,7 @@ export_to_c!(
         user_data: *mut c_void,
     ) -> CallResult {
         let name = name.read(LOCK_NAME)?;
-        let value = if text.is_null() { NO_VALUE } else { text_value(text)? };
+        let value = if text.is_null() { lock_value() } else { text_value(text)? };
         let timeout = arguments::call(timeout_ms).timeout.unwrap_or(Duration::MAX);
         let options = lock::options(ttl_ms).timeout(timeout);
         Ok(queue.get()?.here()?.campaign(name, value, options, user_data.expose_provenance())?)

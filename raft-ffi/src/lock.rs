@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use raft_node::blocking::{Item, Leader, Lock, LockOptions};
 use raft_node::core::types::LogIndex;
-use raft_node::lock::NO_VALUE;
+use raft_node::lock::holder::lock_value;
 
 use crate::arguments::{self, CStrArg, DisplayName, HandlePtr, LOCK_NAME, read_or};
 use crate::error::{CallError, CallResult};
@@ -87,7 +87,7 @@ export_for_node_and_client!(
         lock.require(raft_lock::NAME)?;
         let name = name.read(LOCK_NAME)?;
         let call = arguments::call(timeout_ms);
-        lock.set_boxed(handle.store()?.campaign_with(name, NO_VALUE, options(ttl_ms), call)?.into());
+        lock.set_boxed(handle.store()?.campaign_with(name, lock_value(), options(ttl_ms), call)?.into());
         Ok(())
     }
 

@@ -223,6 +223,10 @@ static void campaigns(void)
 {
     char holder, waiter;
     raft_lock *lock = acquire(&holder);
+    /* The key names this process, but a lock publishes no value. */
+    raft_value *value;
+    CHECK(!raft_client_election_leader(client, "lock", 0, &value) && IS(value, "null"));
+    raft_value_free(value);
     OK(raft_queue_unwatch(queue, &holder));
     OK(raft_lock_proclaim(lock, "new", 0));
     for (int n = 0; n < 8; n++)

@@ -2,7 +2,7 @@
 
 import { Refused, Unreachable } from "./api.js";
 import { attribute, byId, hidden, plural, text } from "./dom.js";
-import { Folder, showPath } from "./folders.js";
+import { Folder, showLargest, showPath } from "./folders.js";
 import { Row } from "./row.js";
 import { visibleKey } from "./values.js";
 
@@ -238,11 +238,12 @@ export class Contents {
     text(byId("as-of"), "");
   }
 
-  #take({ items: keys, folders = [], more, after, after_base64: base64, count, revision }, old) {
+  #take({ items: keys, folders = [], largest_folder: largest, more, after, after_base64: base64, count, revision }, old) {
     this.#next = more ? (base64 ? { base64 } : (after ?? keys.at(-1).key)) : null;
     const items = [...keys, ...folders.map((folder) => ({ ...folder, key: folder.prefix }))];
     if (folders.length > 0) items.sort((one, other) => (one.key < other.key ? -1 : 1));
     text(byId("count"), count === undefined ? "" : plural(count, "key", "keys"));
+    showLargest(largest, this.#typed, (prefix) => this.#open(prefix));
     const first = this.#turned.length * ROWS + 1;
     attribute(byId("contents"), "data-old", String(old));
     if (old) this.#seen = "";

@@ -80,7 +80,8 @@ export const age = (ms) => (ms < 1000 ? "less than 1 s" : duration(Math.floor(ms
 export function bytes(count) {
   if (count < 1024) return count === 1 ? "1 byte" : `${count} bytes`;
   if (count < 1024 * 1024) return `${(count / 1024).toFixed(1)} KiB`;
-  return `${(count / 1024 / 1024).toFixed(1)} MiB`;
+  if (count < 1024 ** 3) return `${(count / 1024 ** 2).toFixed(1)} MiB`;
+  return `${(count / 1024 ** 3).toFixed(1)} GiB`;
 }
 
 export const plural = (count, one, many) => `${number(count)} ${count === 1 ? one : many}`;

@@ -18,7 +18,8 @@ const MAX_CHARACTERS = 80;
 /**
  * @typedef {{ key: string, key_base64?: string, start: string, length: number, bytes: boolean }} Item
  * @typedef {{ lease: string, ttl_ms: number, remaining_ms: number, key_count: number, keys: Item[] }} Lease
- * @typedef {{ name: string, lease: string, holder: Item, fencing_token?: string, waiting: number }} Lock
+ * @typedef {{ process?: string | null, lease: string, fencing_token?: string }} Holder
+ * @typedef {Holder & { name: string, holder: Item, waiting: number, held?: number, permits?: number, holders?: Holder[] }} Lock
  */
 
 /**
@@ -50,17 +51,23 @@ function keyLine(item) {
 
 /**
  * @param {Lock} lock
- * @returns {HTMLElement} Its table row. The holder is named by its value, or else by its key.
+ * @returns {HTMLElement} Its table row. A holder is named by its process, or else by its value or key.
  */
-function lockRow({ name, lease, holder, fencing_token: token, waiting }) {
+function lockRow(lock) {
+  // Nodes up to release 0.7 report only the oldest holder.
+  const { name, holder, waiting, held = 1, permits = 1, holders = [lock] } = lock;
   const link = h("a", { href: linkTo("keys", { prefix: `${name}/` }) }, ...isolated(truncated(visibleKey(name))));
   const { kind, shown } = previewOf(holder);
   const label = kind === "null" ? "" : kind === "string" ? shown.replace(/^"|"$/g, "") : shown;
-  const details = `Lease ${lease}${token === undefined ? "" : ` · fencing token ${token}`}`;
+  const lines = holders.flatMap(({ process, lease, fencing_token: token }) => [
+    h("code", {}, ...isolated(process ? visibleKey(process) : truncated(label || visibleKey(holder.key)))),
+    h("small", {}, `Lease ${lease}${token === undefined ? "" : ` · fencing token ${token}`}`),
+  ]);
+  const more = held - holders.length;
   return h("tr", { "data-lock": name },
     h("th", { scope: "row" }, link),
-    h("td", {}, `${number(waiting)} waiting`),
-    h("td", {}, h("code", {}, ...isolated(truncated(label || visibleKey(holder.key)))), h("small", {}, details)));
+    h("td", {}, `${number(waiting)} waiting`, permits > 1 ? h("small", {}, `${number(held)} of ${number(permits)} permits held`) : null),
+    h("td", {}, ...lines, more > 0 ? h("small", {}, `and ${plural(more, "more holder", "more holders")}`) : null));
 }
 
 /**

@@ -134,6 +134,7 @@ function complete({ servedBy, quorum, members: seen, now, isFirst, leaderlessSin
     commit: up.length === 0 ? null : Math.max(...up.map((member) => member.status.commit_index)),
     objects: objectsOf(reference?.status),
     keys: reference?.status.keys ?? null,
+    quota: reference?.quota ?? null,
     clusterId: members.map((member) => member.status?.cluster_id).find((id) => id) ?? null,
   };
   const told = { ...model, answers: answersOf(model) };

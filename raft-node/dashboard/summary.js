@@ -1,6 +1,6 @@
 // The top of the page: how the cluster does, and what is in the way.
 
-import { attribute, byId, h, hidden, number, text } from "./dom.js";
+import { attribute, byId, bytes, h, hidden, number, text } from "./dom.js";
 import { listed } from "./picture/words.js";
 
 /** An election is over before anybody could read why there is one: reasons are shown after this time. */
@@ -19,6 +19,14 @@ function describe({ name, version, waiting }) {
   return `${name} (version ${version}${waiting > 0 ? `, ${number(waiting)} waiting` : ""})`;
 }
 
+/** Shows the store's size, and its use of each limit. Nodes up to release 0.5 report neither. */
+function showQuota({ keys, quota }) {
+  const use = (used, limit, format) => `${Math.floor((100 * used) / limit)}% of ${format(limit)}`;
+  text(byId("fact-bytes"), quota ? bytes(quota.bytes) : "–");
+  text(byId("quota-keys"), quota?.max_keys ? use(keys, quota.max_keys, number) : "");
+  text(byId("quota-bytes"), quota?.max_bytes ? use(quota.bytes, quota.max_bytes, bytes) : quota ? "No quota" : "");
+}
+
 export class Summary {
   #shownReasons = "";
 
@@ -33,6 +41,7 @@ export class Summary {
     text(byId("fact-commit"), number(model.commit));
     text(byId("fact-up"), `${model.healthy} of ${model.total}`);
     text(byId("fact-keys"), number(model.keys));
+    showQuota(model);
     const holders = model.members.filter((member) => member.holds_version && member.role !== "none");
     hidden(byId("held-version"), holders.length === 0);
     if (holders.length > 0) {

@@ -17,6 +17,7 @@ mod copies;
 mod errors;
 mod files;
 mod gil_sharing;
+mod holder;
 mod interpreter_access;
 mod interpreter_exit;
 mod keys;
@@ -64,6 +65,7 @@ mod _native {
         copies::deep_copy,
         errors::failure_codes,
         files::replace_file,
+        holder::{holder_json, names_holder, process_name},
         import_helpers,
         interpreter_access::{after_fork_in_child, after_fork_in_parent, before_fork, end},
         leases::Lease,

@@ -11,7 +11,7 @@ use super::lock::wait_for_background;
 use super::wait::{ProcessLocal, Waiter};
 use super::{Call, Failure, Leader, Lease, Lock, LockOptions, Watcher};
 use crate::client::Readiness;
-use crate::lock::NO_VALUE;
+use crate::lock::holder::lock_value;
 use crate::store::backend::Backend;
 use crate::store::{
     Compare, Consistency, Deleted, IntoKeys, IntoValue, Item, KeyValue, LeaseId, LeaseInfo, Op,
@@ -114,7 +114,7 @@ impl BlockingStore {
 
     /// As [`Store::lock`].
     pub fn lock(&self, name: &str, options: LockOptions) -> Result<Lock, Failure> {
-        self.campaign(name, NO_VALUE, options)
+        self.campaign(name, lock_value(), options)
     }
 
     /// As [`Store::campaign`].

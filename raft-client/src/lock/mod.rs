@@ -18,6 +18,8 @@
 //! Contenders get a lock in the order of their arrival. An election is a lock whose holder publishes a value.
 //! Locks and elections of the same name exclude each other in Rust, C, Python, the CLI and etcd's clients.
 
+#[doc(hidden)]
+pub mod holder;
 mod lease;
 mod observer;
 #[doc(hidden)]
@@ -33,11 +35,12 @@ use serde_json::json;
 
 use crate::failure::{Failure, FailureCode};
 use crate::store::{Compare, IntoValue, KeyValue, Revision, Store, Value, validated};
+use holder::{Holder, lock_value};
 pub use lease::Lease;
 pub use observer::ElectionObserver;
 pub(crate) use observer::next_leader;
 
-/// The value of a lock that is not an election.
+/// The [`Leader::value`] of a lock that is not an election.
 #[doc(hidden)]
 pub const NO_VALUE: Value = Value::Json(Bytes::from_static(b"null"));
 
@@ -101,7 +104,7 @@ impl fmt::Debug for LockOptions {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Leader {
-    /// The value that it publishes.
+    /// The value that it publishes. The holder of a lock publishes `null`.
     pub value: Value,
     /// Its fencing token.
     pub token: u64,
@@ -116,7 +119,8 @@ impl Leader {
 
     /// Reads the key of the oldest contender.
     fn of(first: KeyValue) -> Leader {
-        Leader::new(first.value.unwrap_or(NO_VALUE), first.created.0)
+        let published = first.value.filter(|value| Holder::parse(value).is_none());
+        Leader::new(published.unwrap_or(NO_VALUE), first.created.0)
     }
 }
 
@@ -224,7 +228,7 @@ impl Store {
     /// outage that lasts until then. `LeaseNotFound` if the TTL is too short to acquire the lock.
     /// `ShuttingDown` if the embedded node stops. After an error, the lock is not held.
     pub async fn lock(&self, name: &str, options: LockOptions) -> Result<Lock, Failure> {
-        self.campaign(name, NO_VALUE, options).await
+        self.campaign(name, lock_value(), options).await
     }
 
     /// Waits to become the leader of an election. Others read `value` with [`Store::election_leader`].

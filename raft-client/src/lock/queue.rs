@@ -257,7 +257,7 @@ impl Contender<'_> {
 }
 
 /// Returns the contenders from the oldest on, and the revision of that list.
-pub(super) async fn contenders(
+pub async fn contenders(
     store: &Store,
     name: &str,
     values: bool,

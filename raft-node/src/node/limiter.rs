@@ -54,7 +54,10 @@ impl RequestLimiter {
             ExceededQuota::Keys => format!("has as many keys as it may have (max-keys is {keys})"),
             ExceededQuota::Bytes => format!("is as large as it may be (max-store-mib is {store_mib})"),
         };
-        let reason = format!("the store {reached}: delete keys, or raise the limit on every node");
+        let reason = format!(
+            "the store {reached}: delete keys, or raise the limit on every node; the dashboard's tree of \
+             keys shows the size of each folder"
+        );
         Some(NodeReply::new(Reply::Refused(Refused::Overloaded), Some(RequestError::StoreFull { reason })))
     }
 

@@ -15,5 +15,6 @@ mod etcd;
 pub mod fuzzing;
 pub(crate) mod http;
 mod memory_budget;
+mod quota;
 mod start;
 pub(crate) mod store_json;

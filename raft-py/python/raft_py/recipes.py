@@ -89,7 +89,7 @@ class Lock(_BlockingTurn):
             LeaseNotFoundError: the timeout expired, and the lease was lost during the wait.
             CallInterruptedError: another thread has called `release`.
         """
-        return self._wait(None, wait_timeout(blocking, timeout))
+        return self._wait(self._lock_value(), wait_timeout(blocking, timeout))
 
     def release(self) -> None:
         """Releases the lock. If the cluster is unreachable, the lock expires with its lease. If
@@ -120,7 +120,7 @@ class AsyncLock(_AsyncTurn):
 
     async def acquire(self, timeout: float | None = None, *, blocking: bool | None = None) -> bool:
         """As `Lock.acquire`."""
-        return await self._wait(None, wait_timeout(blocking, timeout))
+        return await self._wait(self._lock_value(), wait_timeout(blocking, timeout))
 
     async def release(self) -> None:
         """As `Lock.release`. If the call is cancelled, the lock is still released."""

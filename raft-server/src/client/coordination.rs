@@ -5,6 +5,7 @@ use std::path::Path;
 
 use raft_node::FailureCode;
 use raft_node::client::Client;
+use raft_node::lock::holder::process_name;
 use raft_node::store::{self, Keys, Op, OperationResult, Request, Store};
 
 use super::args::{CoordinationCommand, OutputFormat, RequestOptions};
@@ -26,7 +27,8 @@ pub(super) async fn execute(
         CoordinationCommand::Txn { file, fail } => transact(store, &file, fail).await,
         CoordinationCommand::Lease { command } => leases::execute(store, command, options.output).await,
         CoordinationCommand::Lock { name, hold } => {
-            lock::hold(store, &name, lock::holder_name(), hold, options).await
+            // Released programs read this text as the leader's value.
+            lock::hold(store, &name, process_name(), hold, options).await
         }
         CoordinationCommand::Elect { name, value, hold } => {
             lock::hold(store, &name, value, hold, options).await

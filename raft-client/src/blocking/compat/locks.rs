@@ -1,7 +1,7 @@
 //! Locks and elections.
 
 use crate::blocking::{Call, Client, Failure, Leader, Lock, LockOptions, Value};
-use crate::lock::NO_VALUE;
+use crate::lock::holder::lock_value;
 
 /// Superseded by [`BlockingStore`](crate::blocking::BlockingStore).
 /// [Locks and elections](crate::lock), through a node or a client.
@@ -13,7 +13,7 @@ pub trait Locks {
     /// # Errors
     /// As for the async client; also see [`Call::interrupted`].
     fn lock(&self, name: &str, options: LockOptions, call: Call<'_>) -> Result<Lock, Failure> {
-        self.campaign(name, NO_VALUE, options, call)
+        self.campaign(name, lock_value(), options, call)
     }
 
     /// Waits to become the leader of an election. Others read `value` with [`Locks::election_leader`].

@@ -18,8 +18,8 @@ pub(super) fn store(view: NodeView<'_>) -> Option<Reason> {
         format!("The store has {} keys, and its limit is {keys} (max-keys)", store.keys())
     } else if is_near(store.bytes(), bytes) {
         format!(
-            "The store uses {} MiB, and its limit is {} MiB (max-store-mib)",
-            store.bytes() >> 20,
+            "The store uses {:.1} MiB, and its limit is {} MiB (max-store-mib)",
+            store.bytes() as f64 / f64::from(1 << 20),
             limits.store_mib
         )
     } else {
@@ -30,7 +30,7 @@ pub(super) fn store(view: NodeView<'_>) -> Option<Reason> {
         detail,
         node_id: None,
         advice: "Remove keys, or raise the limit on every node. A full store refuses writes that make it \
-            larger."
+            larger. To see what fills it, open Keys and then Tree in the dashboard (/#/keys?view=tree)."
             .to_owned(),
     })
 }

@@ -12,6 +12,7 @@ use super::ObjectListing;
 use crate::client::{Explanation, HistoryFollower, Observations, Status, Verdict};
 use crate::node;
 use crate::node::redaction::{redact_history, redact_problem};
+use crate::server::quota::Quota;
 
 /// Whether a member answers: `unknown` before the first attempt, `silent` if no response comes in time,
 /// `refused` if it refuses the token of the dashboard's server.
@@ -48,6 +49,8 @@ pub(crate) struct MemberView {
     pub(crate) why: Option<Explanation>,
     /// The last listing of its objects.
     pub(crate) objects: Option<ObjectListing>,
+    /// The last size of its store, and its limits.
+    pub(crate) quota: Option<Quota>,
     /// When it last answered.
     pub(crate) heard: Option<Instant>,
     /// What it remembers.
@@ -124,6 +127,10 @@ struct Member<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     replicas: Option<&'a ObjectListing>,
+    /// Missing if the member's release does not report it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    quota: Option<Quota>,
     /// Whether the member holds the cluster version back with `--max-cluster-version`. Known only for members
     /// that run this server's release.
     holds_version: bool,
@@ -148,6 +155,7 @@ impl<'a> Frame<'a> {
             status: view.status.as_ref(),
             why: view.why.as_ref(),
             replicas: view.objects.as_ref(),
+            quota: view.quota,
             holds_version: view.status.as_ref().is_some_and(holds_version),
         });
         let up = views.iter().filter(|view| view.reach == Reachability::Up);

@@ -12,7 +12,7 @@ use raft_core::kv::{Excerpt, KeyValue, Keys, LeaseId, LeaseInfo, Listing, Listin
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use super::search::{counts, search, utf8_prefix};
+use super::search::{SearchEntry, counts, search, utf8_prefix};
 use crate::api::error::RequestError;
 use crate::node::{Consistency, ListRequest, Node, ReadOptions, Value};
 use crate::server::http::problem::Problem;
@@ -41,6 +41,10 @@ pub(crate) struct KeyListing<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     folders: Option<Vec<Folder<'a>>>,
+    /// With `folders`: the folder with the most bytes, on all pages.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    largest_folder: Option<Folder<'a>>,
     /// If more follows and the last key is UTF-8: the `after` of the next page.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
@@ -57,6 +61,14 @@ pub(crate) struct KeyListing<'a> {
 struct Folder<'a> {
     prefix: &'a str,
     keys: u64,
+    /// The length of its keys and values.
+    bytes: u64,
+}
+
+impl<'a> Folder<'a> {
+    fn of(entry: &'a SearchEntry) -> Option<Folder<'a>> {
+        Some(Folder { prefix: str::from_utf8(&entry.name).ok()?, keys: entry.keys?, bytes: entry.bytes })
+    }
 }
 
 /// A key and the beginning of its value.
@@ -106,17 +118,14 @@ pub(crate) async fn contents(node: &Node, query: Query) -> Result<Response, Prob
         items.extend(Item::read(node, &entry.name, query.read_options()).await?);
     }
     add_ttls(node, &mut items, query.read_options()).await?;
-    let folders = found
-        .names
-        .iter()
-        .filter_map(|entry| Some(Folder { prefix: str::from_utf8(&entry.name).ok()?, keys: entry.keys? }));
     let last = found.names.last().filter(|_| found.more).map(|entry| &entry.name);
     let last_text = last.and_then(|name| str::from_utf8(name).ok());
     let contents = KeyListing {
         more: found.more,
         revision: items.iter().map(|item| item.revision).fold(found.revision, u64::max),
         count: counts(&query).then_some(found.count),
-        folders: counts(&query).then(|| folders.collect()),
+        folders: counts(&query).then(|| found.names.iter().filter_map(Folder::of).collect()),
+        largest_folder: found.largest.as_ref().and_then(Folder::of),
         after: last_text,
         after_base64: last.filter(|_| last_text.is_none()).map(|name| STANDARD.encode(name)),
         items,

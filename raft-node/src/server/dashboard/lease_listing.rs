@@ -1,7 +1,8 @@
 //! Lists a page of leases with their first keys, and the locks of all leases.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
+use raft_client::lock::holder::Holder;
 use raft_client::lock::queue::{leases_named_by, lock_name};
 use raft_core::kv::{KeyValue, Keys, LeaseId, LeaseInfo, Listing, ListingContent};
 use serde::Serialize;
@@ -19,6 +20,8 @@ const MAX_LEASES: u32 = 50;
 const MAX_KEYS_PER_LEASE: usize = 3;
 /// The maximum number of locks in a response. One lease can hold many.
 const MAX_LOCKS: usize = 100;
+/// How many holders of each semaphore a response has.
+const MAX_HOLDERS: usize = 20;
 
 /// A page of leases, in the order of their ids. Ids are text, because JavaScript's numbers cannot hold them.
 #[derive(Serialize, ToSchema)]
@@ -46,19 +49,38 @@ struct Lease {
     keys: Vec<Item>,
 }
 
-/// A lock or an election.
+/// A lock, a semaphore or an election.
 #[derive(Serialize, ToSchema)]
 #[schema(as = DashboardLock)]
 struct Lock {
     name: String,
-    /// The holder's lease.
+    /// The oldest holder's lease.
     lease: String,
-    /// The holder's key.
+    /// The oldest holder's key.
     holder: Item,
-    /// The holder's fencing token: the revision that created its key.
+    /// The oldest holder's fencing token: the revision that created its key.
     fencing_token: String,
-    /// The number of other contenders.
+    /// The number of contenders that are not holders.
     waiting: u64,
+    /// The number of holders.
+    held: u64,
+    /// The most holders that a contender admits, which is 1 except for a semaphore.
+    permits: u64,
+    /// The oldest 20 holders.
+    holders: Vec<Contender>,
+}
+
+/// A contender of a lock.
+#[derive(Serialize, ToSchema)]
+#[schema(as = DashboardContender)]
+struct Contender {
+    /// Its host and process ID. Null if its key has another value.
+    #[schema(required)]
+    process: Option<String>,
+    lease: String,
+    fencing_token: String,
+    #[serde(skip)]
+    permits: u64,
 }
 
 /// `GET /api/dashboard/leases`.
@@ -121,38 +143,60 @@ fn lock_names(info: &LeaseInfo) -> impl Iterator<Item = &str> {
     info.keys.iter().filter_map(|key| lock_name(key, info.lease))
 }
 
-/// Finds a lock's holder, which is its oldest contender. Returns `None` if the lock is free by now, or if the
-/// caller may not see all contenders.
+/// Finds a lock's holders: the contenders with fewer predecessors than permits. Returns `None` if the lock is
+/// free by now, or if the caller may not see all contenders.
 async fn read_lock(node: &Node, name: &str, options: ReadOptions) -> Result<Option<Lock>, RequestError> {
     let prefix = format!("{name}/");
     if node.visible_within(prefix.clone()) != [prefix.as_str()] {
         return Ok(None);
     }
     let mut rest = Some(Keys::starting_with(prefix.as_bytes()));
-    let mut oldest: Option<(u64, KeyValue)> = None;
-    let mut contenders = 0;
+    let mut queue = BTreeMap::new();
     while let Some(keys) = rest {
-        let listing =
-            Listing { keys: keys.clone(), descending: false, limit: BATCH_KEYS, show: ListingContent::Keys };
+        let listing = Listing {
+            keys: keys.clone(),
+            descending: false,
+            limit: BATCH_KEYS,
+            show: ListingContent::Values,
+        };
         let (page, _) = node.range(listing, None, options).await?;
         rest = page.items.last().filter(|_| page.more).map(|last| keys.split_after(&last.key, false).1);
         for item in page.items {
             let id = str::from_utf8(&item.key[prefix.len()..]).unwrap_or_default();
             let Some(lease) = contender_lease(node, id, &item, options).await? else { continue };
-            contenders += 1;
-            if oldest.as_ref().is_none_or(|(_, oldest)| item.created < oldest.created) {
-                oldest = Some((lease, item));
-            }
+            let holder = item.value.as_ref().and_then(Holder::parse);
+            let contender = Contender {
+                permits: holder.as_ref().and_then(|holder| holder.permits).unwrap_or(1).max(1),
+                process: holder.map(|holder| holder.name),
+                lease: lease.to_string(),
+                fencing_token: item.created.to_string(),
+            };
+            queue.insert((item.created, item.key), contender);
         }
     }
-    let Some((lease, oldest)) = oldest else { return Ok(None) };
-    Ok(Item::read(node, &oldest.key, options).await?.map(|holder| Lock {
+    let Some(((_, key), oldest)) = queue.first_key_value() else { return Ok(None) };
+    let Some(holder) = Item::read(node, key, options).await? else { return Ok(None) };
+    let mut lock = Lock {
         name: name.to_owned(),
-        lease: lease.to_string(),
+        lease: oldest.lease.clone(),
         holder,
-        fencing_token: oldest.created.to_string(),
-        waiting: contenders - 1,
-    }))
+        fencing_token: oldest.fencing_token.clone(),
+        waiting: 0,
+        held: 0,
+        permits: 1,
+        holders: Vec::new(),
+    };
+    for (predecessors, contender) in (0..).zip(queue.into_values()) {
+        lock.permits = lock.permits.max(contender.permits);
+        if contender.permits > predecessors {
+            lock.held += 1;
+            lock.holders.push(contender);
+        } else {
+            lock.waiting += 1;
+        }
+    }
+    lock.holders.truncate(MAX_HOLDERS);
+    Ok(Some(lock))
 }
 
 /// Returns the lease with which a key that ends in `id` contends. As for clients, a key that was overwritten

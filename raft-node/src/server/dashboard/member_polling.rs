@@ -11,6 +11,7 @@ use tokio::sync::watch::Receiver;
 use super::cluster_state::{MemberView, Reachability};
 use crate::client::{Client, HistoryFollower, Probe, ProbeError, Status};
 use crate::node::{Members, Node};
+use crate::server::quota;
 use crate::system::unix_micros;
 
 /// How often each member is asked for its status.
@@ -22,6 +23,7 @@ const POLL_TIMEOUT: Duration = Duration::from_millis(1500);
 const DIAGNOSIS_INTERVAL: Duration = Duration::from_secs(1);
 
 const OBJECTS_PATH: &str = "/api/dashboard/objects";
+const QUOTA_PATH: &str = "/api/quota";
 
 /// A member to ask.
 #[derive(Debug)]
@@ -171,6 +173,7 @@ impl PollTarget {
         } else if self.follow(&mut history).await == Some(false) {
             self.follow(&mut history).await;
         }
+        let quota = if now >= *closer { self.get(QUOTA_PATH).await.ok() } else { before.quota };
         let (why, objects) = if needs_diagnosis(&status, before.status.as_ref(), now >= *closer) {
             *closer = now + DIAGNOSIS_INTERVAL;
             let objects = if status.objects.is_empty() { None } else { self.get(OBJECTS_PATH).await.ok() };
@@ -186,6 +189,7 @@ impl PollTarget {
             status: Some(status),
             why,
             objects,
+            quota,
             heard: Some(now),
             history,
         }
@@ -215,6 +219,7 @@ impl PollTarget {
                     match target {
                         "/api/why" => to_client_type(&node.explain().await),
                         OBJECTS_PATH => to_client_type(&super::list_objects(node).await),
+                        QUOTA_PATH => to_client_type(&quota::report(node).await),
                         _ => to_client_type(&node.status().await),
                     }
                 };

@@ -24,7 +24,6 @@ mod metrics;
 mod metrics_format;
 mod metrics_listener;
 mod openapi;
-mod quota;
 pub(crate) mod raft_rpc;
 mod request_metrics;
 mod route;

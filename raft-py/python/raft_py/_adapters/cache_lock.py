@@ -13,6 +13,7 @@ import threading
 import time
 from types import SimpleNamespace
 
+from raft_py import _native
 from raft_py._adapters.cache_entries import LOCK_DEADLINE, Entry, Expiry, deletion, live, pickled
 from raft_py._adapters.connection import Connection
 from raft_py._coroutines import run_blocking
@@ -49,7 +50,7 @@ class CacheLock:
         token: str | bytes | None = None,
     ) -> bool:
         """Returns whether it has acquired the lock. The arguments override those of the lock."""
-        token = _as_bytes(os.urandom(16).hex() if token is None else token)
+        token = _as_bytes(f"{_native.process_name()} {os.urandom(16).hex()}" if token is None else token)
         wait = self.blocking_timeout if blocking_timeout is None else blocking_timeout
         deadline = Deadline(wait if (self.blocking if blocking is None else blocking) else 0)
         while run_blocking(self._store.txn([live(self._key)], [], self._write(token, self.timeout or None))):

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import json
+import sys
 import threading
 import weakref
 from collections.abc import Awaitable, Callable, Coroutine, Iterator
@@ -77,7 +79,7 @@ class _Waiter:
 
 
 class _Turn(OfProcess):
-    """A distributed lock. An election is a lock whose key has a value."""
+    """A distributed lock. An election is a lock whose key has the program's value."""
 
     # Whether a second thread or task waits for the object. Otherwise it gets an error.
     _is_shareable = False
@@ -121,6 +123,10 @@ class _Turn(OfProcess):
 
     def _caller(self) -> object:
         return threading.current_thread()
+
+    def _lock_value(self) -> Any:
+        """Returns the value that names this host and process."""
+        return json.loads(_native.holder_json(min(self._permits, sys.maxsize)))
 
     def _callers_waiter(self) -> _Waiter | None:
         # In this order, because a takeover records the former holder before it replaces the entry.

@@ -11,7 +11,7 @@ import re
 from collections.abc import Awaitable, Callable
 from typing import Any, TypeVar
 
-from raft_py import _models
+from raft_py import _models, _native
 from raft_py._errors import (
     OUTAGE_ERRORS,
     RETRY_DELAY,
@@ -197,9 +197,11 @@ def _created(item: KeyValue) -> int:
 
 
 async def holder_value(io: RecipeIo, prefix: str, model: type | None) -> Any:
-    """Returns the value of the current holder's key, or None if there is no holder."""
+    """Returns the value that the holder publishes, which is None for a lock, or None without a holder."""
     found = min((await _list_contenders(io, prefix, True))[0], key=_created, default=None)
-    return None if found is None else _models.load(model, found.key, found.value)
+    if found is None:
+        return None
+    return _models.load(model, found.key, None if _native.names_holder(found.value) else found.value)
 
 
 async def wait_at_barrier(

@@ -1,13 +1,13 @@
-//! `GET /api/quota`.
+//! The report of `GET /api/quota`, which the dashboard shows too.
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::json_request::{JsonRequest, JsonResult, document};
+use crate::node::Node;
 
 /// The size of the store on this node, and its limits.
-#[derive(Serialize, ToSchema)]
-pub(super) struct Quota {
+#[derive(Clone, Copy, Debug, Serialize, Deserialize, ToSchema)]
+pub(crate) struct Quota {
     keys: u64,
     /// `--max-keys`, or null without a limit.
     #[schema(required)]
@@ -19,14 +19,13 @@ pub(super) struct Quota {
     max_bytes: Option<u64>,
 }
 
-pub(super) async fn show(request: JsonRequest<'_>) -> JsonResult {
-    let node = request.node;
+pub(super) async fn report(node: &Node) -> Quota {
     let limits = node.config().limits;
     let limit = |max: u64| (max > 0).then_some(max);
-    document(&Quota {
+    Quota {
         keys: node.status().await.keys,
         max_keys: limit(limits.keys as u64),
         bytes: node.node_metrics().store_bytes.get(),
         max_bytes: limit((limits.store_mib as u64) << 20),
-    })
+    }
 }
