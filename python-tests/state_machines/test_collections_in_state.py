@@ -1,5 +1,6 @@
 """The containers of `collections` in the state of a replicated class."""
 
+import gc
 import itertools
 from collections import Counter, OrderedDict, defaultdict, deque
 from pathlib import Path
@@ -84,3 +85,18 @@ def test_a_factory_that_cannot_be_restored_is_refused(factory: Any) -> None:
 def test_results_before_cluster_version_6_replay_as_they_ran() -> None:
     (result,) = MachineHost(Visits()).apply([(1, b'{"call":"visit","args":[1,"ann"]}')])
     assert b"the command was applied, but the answer of apply has the type deque" in result
+
+
+@pytest.mark.parametrize("is_held", [False, True])
+def test_a_start_searches_for_references_at_most_once(monkeypatch: pytest.MonkeyPatch, is_held: bool) -> None:
+    parts, get_referents, visits = {"a": Visits(), "b": Visits()}, gc.get_referents, []
+    _held = [part.by_page for part in parts.values() if is_held]
+
+    def visit(value: object) -> list[Any]:
+        visits.append(value is parts["a"])
+        return get_referents(value)
+
+    monkeypatch.setattr(gc, "get_referents", visit)
+    MachineHost(parts)
+    assert sum(visits) == is_held
+    assert [(part.by_page["x"], len(part.by_page)) for part in parts.values()] == [({}, 0)] * 2

@@ -48,13 +48,13 @@ class StateDefaultDict(defaultdict[Any, Any]):
         return repr(self.copy())
 
 
-def guard_reads(holder: dict[Any, Any], unshared: Container[int] = ()) -> None:
+def guard_reads(holder: dict[Any, Any], unshared: Callable[[], Container[int]] = tuple) -> None:
     """Converts each value that is a `defaultdict` to a `StateDefaultDict`, if nothing else refers to it, or
-    its ID is in `unshared`. Python cannot change its class in place, and other references would miss the
+    its ID is in `unshared()`. Python cannot change its class in place, and other references would miss the
     changes of a copy."""
     for key in list(holder):
         if type(holder.get(key)) is defaultdict and (
-            _reference_count(holder, key) == _ONE_REFERENCE or id(holder.get(key)) in unshared
+            _reference_count(holder, key) == _ONE_REFERENCE or id(holder.get(key)) in unshared()
         ):
             holder[key] = StateDefaultDict(holder[key].default_factory, holder[key])
             guard_reads(holder[key], unshared)

@@ -11,13 +11,13 @@ import contextlib
 import dataclasses
 import inspect
 from collections import OrderedDict, defaultdict, deque
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection, Container, Iterator
 from numbers import Number
 from typing import Any, NamedTuple
 
 from raft_py._log import warn_in_background, warn_visibly_once
 from raft_py._objects.class_traits import cached_properties
-from raft_py._objects.collections_codec import guard_reads, unshared_in
+from raft_py._objects.collections_codec import guard_reads
 from raft_py._objects.machine_protocol import has_method, setting
 
 _ITEMS = "[items]"
@@ -80,12 +80,11 @@ class ObjectState:
             return None
         return sorted(cached_properties(self._kind))
 
-    def guard_defaultdicts(self, initial: object = None) -> None:
-        """Keeps reads from inserting keys into the attributes that are a `defaultdict`. At the start, only
-        references from the `initial` state count: a restart detaches those of the program anyway."""
+    def guard_defaultdicts(self, unshared: Callable[[], Container[int]]) -> None:
+        """Keeps reads from inserting keys into the attributes that are a `defaultdict`."""
         attributes = self._attributes()
         if defaultdict in map(type, attributes.values()):
-            guard_reads(attributes, () if initial is None else unshared_in(initial))
+            guard_reads(attributes, unshared)
 
     @contextlib.contextmanager
     def without_caching(self) -> Iterator[None]:

@@ -11,12 +11,13 @@ from __future__ import annotations
 
 import contextlib
 import functools
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Container, Iterator, Mapping
 from typing import Any, TypeVar
 
 from raft_py import _native
 from raft_py._log import warn_visibly_once
 from raft_py._objects.codec import Codec
+from raft_py._objects.collections_codec import unshared_in
 from raft_py._objects.object_state import CheckValue, ObjectState, Values
 from raft_py._objects.shared_references import restore_shared
 
@@ -42,13 +43,14 @@ class Snapshots:
         self.is_large = False
         """Whether the state was above the budget when it was last encoded."""
         self._omits_values = False
-        self.guard_defaultdicts(parts)
+        # At the start, only references from the state count: a restart detaches those of the program anyway.
+        self.guard_defaultdicts(functools.cache(lambda: unshared_in(parts)))
         self.initial = b"".join(self.encode(b"0", with_references=True))
 
-    def guard_defaultdicts(self, initial: object = None) -> None:
+    def guard_defaultdicts(self, unshared: Callable[[], Container[int]] = tuple) -> None:
         """Keeps reads from inserting keys."""
         for state in self._states.values():
-            state.guard_defaultdicts(initial)
+            state.guard_defaultdicts(unshared)
 
     @contextlib.contextmanager
     def without_caching(self) -> Iterator[None]:
