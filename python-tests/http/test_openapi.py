@@ -26,6 +26,7 @@ DOCUMENTED = {
     "/api/snapshot": "post",
     "/api/bump_revision": "post",
     "/api/repair": "post",
+    "/api/inspect": "post",
     "/api/backup": "get",
     "/api/members": "get",
     "/api/members/{id}": "delete",

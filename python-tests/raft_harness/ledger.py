@@ -1,6 +1,7 @@
 """A ledger in SQLite, and a cluster of them. As a program: `NODE_ID PORT PEERS`."""
 
 import logging
+import os
 import re
 import signal
 import sys
@@ -90,7 +91,8 @@ def main() -> None:
     members = dict(peer.split("=") for peer in peers.split(","))
     ledger = Ledger()
     began = time.monotonic()
-    with RaftNode(node_id, int(port), peers=members, state_machine=ledger):
+    token_file = os.environ.get("LEDGER_TOKEN_FILE")
+    with RaftNode(node_id, int(port), peers=members, state_machine=ledger, token_file=token_file):
         applied = latest(ledger, timeout=90).applied
         sys.stdout.write(f"caught up: {time.monotonic() - began} {applied}\n")
         sys.stdout.flush()

@@ -91,7 +91,7 @@ ROUTES: dict[str, list[tuple[str, str, Any]]] = {
         ("POST", "/api/delete", {"prefix": ""}),
         ("POST", "/api/txn", {"then": [{"set": {"key": "app/k", "value": 1}}, {"get": {"key": "b"}}]}),
     ],
-    "backup": [("GET", "/api/backup", None)],
+    "backup": [("GET", "/api/backup", None), ("POST", "/api/inspect", {})],
     "tokens": [("GET", "/api/tokens", None), ("DELETE", "/api/tokens/nobody", None)],
     "admin": [
         ("GET", "/api/recording", None),

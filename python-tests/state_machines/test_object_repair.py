@@ -84,8 +84,8 @@ def test_the_advice_after_a_deployment_without_a_version_repairs_the_replicas(cl
 
     advice = eventually(differences, "it is reported", interval=0.2)[0]["advice"]
     assert "deployment" in advice
-    query = "query", "--on", "it", "--consistency", "stale", '{"call": "total"}'
-    assert [run_client(cluster.nodes[n].address, *query).out for n in range(3)] == ["1\n", "1\n", "2\n"]
+    inspect = cluster.nodes[0].address, "inspect", "it", "count", "--node"
+    assert [run_client(*inspect, f"n{n}").out for n in range(3)] == ["1\n", "1\n", "2\n"]
     done = follow(cluster, advice.replace("NAME", "it").replace("NODE", "n2"))
     assert (done.code, done.out) == (0, "replaced it on n0, n1 with the state of n2\n"), done
     assert totals(cluster) == [2, 2, 2]

@@ -117,6 +117,13 @@ export class Api {
     return this.#read(`api/dashboard/leases?${new URLSearchParams({ after: after ?? "0", ...(prefix && { prefix }), timeout_ms: String(NODE_MS) })}`, { signal });
   }
 
+  /** Returns a page of an object's data: from any node, or as the member `node` has it, even without a quorum. */
+  inspect(object, node, selection, signal) {
+    const query = new URLSearchParams({ on: object, ...(node && { node_id: node, consistency: "stale" }), timeout_ms: String(NODE_MS) });
+    const headers = { "Content-Type": "application/json" };
+    return this.#read(`api/inspect?${query}`, { method: "POST", headers, body: JSON.stringify(selection), signal, only: this.#feed.pages.get(node) });
+  }
+
   /** @returns {Promise<import("./permissions.js").Allowed>} What the token allows. */
   permissions() {
     return this.#read("api/dashboard/permissions", {});
@@ -142,7 +149,7 @@ export class Api {
   async #send(path, options, patience = ATTEMPT_MS) {
     let maybe = false;
     const identity = credentials();
-    for (const base of this.#feed.candidates()) {
+    for (const base of options.only ? [options.only] : this.#feed.candidates()) {
       const limit = AbortSignal.timeout(patience);
       const signal = options.signal ? AbortSignal.any([limit, options.signal]) : limit;
       try {

@@ -7,6 +7,7 @@ import { age, attribute, byId, text } from "./dom.js";
 import { Feed } from "./feed.js";
 import { Happened, nodeOf } from "./happened.js";
 import { History } from "./history.js";
+import { Inspector } from "./inspector.js";
 import { Leases } from "./leases.js";
 import { Login } from "./login.js";
 import { Manage } from "./manage.js";
@@ -91,6 +92,7 @@ const leases = new Leases(api);
 const scenes = new Scenes();
 const happened = new Happened();
 const history = new History();
+const inspector = new Inspector(api);
 const manage = new Manage();
 const permissions = new Permissions(api, (allowed) => manage.restrict(allowed));
 const members = new Members();
@@ -99,6 +101,7 @@ const summary = new Summary();
 /** Passes the URL's parameters to its view. */
 function openLocation() {
   const { view, parameters } = navigation;
+  if (view === "objects") inspector.open(parameters);
   if (view === "keys") contents.open(parameters);
   if (view === "leases") leases.open(parameters.get("after"));
   const at = Number(parameters.get("at"));
@@ -116,6 +119,7 @@ function show() {
   members.show(model, now, cut);
   summary.show(model, old);
   showObjects(model);
+  inspector.show(model);
   const scene = scenes.of(model.members.map(nodeOf), sentAt);
   happened.show(scene);
   history.show(model, scene);

@@ -2,6 +2,7 @@
 
 import { attribute, byId, fill, h, hidden, plural, text } from "./dom.js";
 import { objectsOf, OUT_OF_REACH, STATES } from "./model.js";
+import { linkTo } from "./navigation.js";
 
 /** The label and the severity of each health. */
 const HEALTH = {
@@ -62,7 +63,8 @@ function emptyRow(member) {
 function emptyPanel(name, members) {
   const head = h("tr", {}, ...COLUMNS.map((label) => h("th", { scope: "col" }, label)));
   return h("section", { class: "panel", "data-object": name, "aria-label": `Object ${name}` },
-    h("div", { class: "panel-head" }, h("h2", {}, name), h("span", { class: "hint" })),
+    h("div", { class: "panel-head" }, h("h2", {}, name), h("span", { class: "hint" }),
+      h("a", { href: linkTo("objects", { object: name }), "aria-label": `Browse data of ${name}` }, "Browse data")),
     h("table", { class: "records replicas", "aria-label": `Replicas of ${name}` },
       h("thead", {}, head), h("tbody", {}, ...members.map(emptyRow))));
 }

@@ -71,6 +71,11 @@ impl Machine {
         self.call(|host| bytes(&call_user_code(host, "query", (PyBytes::new(host.py(), question), false))?))
     }
 
+    /// Returns a page of the object's data. Any thread may call this for a `Database`.
+    pub(crate) fn inspect(&self, request: &str) -> Result<Bytes, String> {
+        self.call(|host| bytes(&call_user_code(host, "inspect", (request,))?))
+    }
+
     /// Calls Python. The text of an exception is the reason why the object is isolated.
     pub(crate) fn call<R>(&self, work: impl FnOnce(&Bound<'_, PyAny>) -> PyResult<R>) -> Result<R, String> {
         let done = interpreter_access::attach(|py| {

@@ -16,6 +16,7 @@ import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
+from http.client import HTTPConnection
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -30,6 +31,7 @@ class Dictionary(NamedTuple):
     data: Any
     update: Callable[[dict[str, Any]], object]
     snapshot: Callable[[], object]
+    address: str = ""
 
 
 def open_raft_py(port: int) -> Dictionary:
@@ -39,7 +41,7 @@ def open_raft_py(port: int) -> Dictionary:
     data: ReplDict[str, Any] = ReplDict()
     node = RaftNode("a", port, single=True, data_dir="a", state_machine=data, request_timeout=TIMEOUT)
     node.start(timeout=TIMEOUT)
-    return Dictionary(data, data.update, node.snapshot)
+    return Dictionary(data, data.update, node.snapshot, node.address)
 
 
 def open_pysyncobj(port: int) -> Dictionary:
@@ -130,8 +132,31 @@ def measure_snapshot(start: Callable[[], Dictionary], count: int) -> dict[str, f
     return {"duration": duration, "write": write, "pause": pause, "pickle": 1000 * pickled}
 
 
+def measure_pages(start: Callable[[], Dictionary], count: int) -> dict[str, float | list[float]]:
+    """The CPU time of a page includes that of its HTTP client."""
+    dictionary = start()
+    fill(dictionary, count)
+    dictionary.snapshot()  # So no automatic one begins during the measurement.
+    client, headers = HTTPConnection(dictionary.address), {"content-type": "application/json"}
+
+    def cpu_ms(offset: int) -> float:
+        began = time.process_time()
+        client.request("POST", "/api/inspect", json.dumps({"offset": offset}), headers)
+        assert json.load(client.getresponse())["rows"][0][0] == f"user:{offset}"
+        return 1000 * (time.process_time() - began)
+
+    last, middle = ([cpu_ms(offset) for _ in range(9)] for offset in (max(0, count - 50), count // 2))
+    pickled = seconds_of(partial(pickle.dumps, records(0, count)))
+    return {"last-page": last, "middle-page": middle, "pickle": 1000 * pickled}
+
+
 LIBRARIES = {"raft_py": open_raft_py, "PySyncObj": open_pysyncobj}
-PHASES = {"fill": measure_fill, "restart": measure_restart, "snapshot": measure_snapshot}
+PHASES = {
+    "fill": measure_fill,
+    "restart": measure_restart,
+    "snapshot": measure_snapshot,
+    "pages": measure_pages,
+}
 
 
 def main() -> None:

@@ -8,7 +8,7 @@ from suite_table import Result, lines, markdown
 
 SECTIONS = {
     "python": ("pysyncobj", "waitaof"),
-    "large-objects": ("python-large", "python-snapshot"),
+    "large-objects": ("python-large", "python-snapshot", "python-pages"),
     "web": ("queue", "celery", "cache-redis", "cache-database"),
     "server": (
         "http",

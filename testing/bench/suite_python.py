@@ -12,7 +12,7 @@ import python_counter
 import python_dict
 from raft_harness.ports import free_ports
 from suite_calls import IN_FLIGHT, PYSYNCOBJ
-from suite_model import OURS, Row, Run, Value, Workload, at_least_times, at_most_times
+from suite_model import OURS, Row, Run, Value, Workload, at_least_times, at_most, at_most_times
 
 BASELINE = "Baseline"
 PREVIOUS_PACKAGE = "RAFT_PREVIOUS_PACKAGE"
@@ -20,9 +20,9 @@ PREVIOUS_PACKAGE = "RAFT_PREVIOUS_PACKAGE"
 ENTRIES = 1_000_000
 
 
-def run_dictionary(run: Run, library: str, phase: str) -> dict[str, Value]:
+def run_dictionary(run: Run, library: str, phase: str, entries: int = ENTRIES) -> dict[str, Value]:
     (directory := run.directory / library).mkdir(exist_ok=True)
-    arguments = [library, phase, str(free_ports(1)[0]), str(run.scaled(ENTRIES))]
+    arguments = [library, phase, str(free_ports(1)[0]), str(run.scaled(entries))]
     command = [sys.executable, python_dict.__file__, *arguments]
     found: dict[str, Value] = json.loads(subprocess.check_output(command, cwd=directory))
     return found
@@ -40,6 +40,13 @@ def measure_snapshot(run: Run) -> None:
     for metric, baseline in (("write", "pickle"), ("pause", "duration")):
         run.record(metric, found[metric], OURS)
         run.record(metric, found[baseline], BASELINE)
+
+
+def measure_pages(run: Run) -> None:
+    found = run_dictionary(run, "raft_py", "pages", 500_000)
+    for row in PAGE_ROWS:
+        run.record(row.metric, found[row.metric], OURS)
+        run.record(row.metric, found["pickle"], BASELINE)
 
 
 def measure_database(run: Run) -> None:
@@ -75,6 +82,16 @@ DATABASE_ROW = Row(
     "concurrent", "Concurrent `Database` transactions, against 0.5.0", "/s", at_least_times(2.5)
 )
 
+PAGE_ROWS = [
+    Row(
+        "last-page",
+        "CPU time to browse the last page of 500,000 records, against `pickle.dumps`",
+        "ms",
+        at_most(10),
+    ),
+    Row("middle-page", "… the middle page, which is the slowest", "ms", at_most(10)),
+]
+
 _workload = partial(Workload, paired=True, baseline=BASELINE, needs=("raft_py",))
 DATABASE = _workload("python-database", measure_database, [DATABASE_ROW], 40)
 WORKLOADS = [
@@ -82,5 +99,6 @@ WORKLOADS = [
         "python-large", measure_large, LARGE_ROWS, 60, baseline=PYSYNCOBJ, needs=("raft_py", PYSYNCOBJ)
     ),
     _workload("python-snapshot", measure_snapshot, SNAPSHOT_ROWS, 50),
+    _workload("python-pages", measure_pages, PAGE_ROWS, 20),
     DATABASE,
 ]

@@ -23,6 +23,7 @@ mod history;
 #[cfg(feature = "etcd")]
 #[doc(hidden)]
 pub mod import;
+mod inspection;
 #[doc(hidden)]
 pub mod json;
 mod liveness;

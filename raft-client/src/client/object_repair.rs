@@ -29,14 +29,19 @@ impl Client {
     /// See [`ClientError`]; `InvalidInput` if no such member responds.
     #[doc(hidden)]
     pub async fn repair_object(&self, name: &str, from: &str) -> Result<RepairedObject, ClientError> {
-        let address = self.with_timeout(self.timeout.min(SEARCH_TIMEOUT)).address_of(from).await?;
+        let member = self.only_member(from).await?;
+        member.send_admin(Method::POST, "/api/repair", json!({ "object": name, "from": from })).await
+    }
+
+    /// Returns a client that sends requests only to this member.
+    pub(super) async fn only_member(&self, member: &str) -> Result<Client, ClientError> {
+        let address = self.with_timeout(self.timeout.min(SEARCH_TIMEOUT)).address_of(member).await?;
         let endpoints = &self.shared.endpoints;
-        let member = self.only(&address).or_else(|_| {
+        self.only(&address).or_else(|_| {
             let only = vec![endpoints.reported(&address)?];
             let shared = Shared::new(only, endpoints.connector.clone(), Vec::new(), self.timeout);
-            Ok::<_, ClientError>(Client { shared, ..self.clone() })
-        })?;
-        member.send_admin(Method::POST, "/api/repair", json!({ "object": name, "from": from })).await
+            Ok(Client { shared, ..self.clone() })
+        })
     }
 
     async fn address_of(&self, member: &str) -> Result<String, ClientError> {

@@ -39,6 +39,7 @@ mod concurrent_queries;
 mod error_slot;
 mod guarded;
 mod hosted;
+mod inspector;
 mod machine_set;
 mod on_disk;
 mod pending_queries;
@@ -112,6 +113,7 @@ struct Object {
     classifies_commands: bool,
     concurrent_queries: Option<ConcurrentQueries>,
     restricted_queries: Option<guarded::RestrictedQueries>,
+    inspector: Option<inspector::Inspector>,
     /// Where it keeps its files, if it has any.
     place: on_disk::DirectoryLocation,
 }
@@ -143,6 +145,7 @@ impl Object {
             classifies_commands: false,
             concurrent_queries: None,
             restricted_queries: None,
+            inspector: None,
             place: on_disk::DirectoryLocation::default(),
         }
     }
@@ -245,6 +248,16 @@ impl Machine {
         query: impl Fn(&Bytes) -> Result<Bytes, String> + Send + 'static,
     ) -> Machine {
         self.change_last(|last| last.restricted_queries = Some(Box::new(query)))
+    }
+
+    /// Serves `POST /api/inspect` for the object that was added last. For Python.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_inspector(
+        self,
+        read_page: impl Fn(&str) -> Result<Bytes, String> + Send + Sync + 'static,
+    ) -> Machine {
+        self.change_last(|last| last.inspector = Some(inspector::Inspector::new(Arc::new(read_page))))
     }
 
     /// Makes the log record the outcomes of the object that was added last, which has to implement the

@@ -52,6 +52,7 @@ pub(crate) struct RunningObject {
     /// Whether the log records the outcome of each command.
     pub(crate) records_outcomes: bool,
     pub(crate) concurrent_queries: Option<super::ConcurrentQueries>,
+    pub(crate) inspector: Option<super::inspector::Inspector>,
     pub(crate) supervisor: Option<Arc<CommandSupervisor>>,
     /// The last log index that a restart must not replay.
     pub(crate) needs_snapshot_at: AtomicU64,
@@ -97,6 +98,7 @@ impl RunningObject {
             health_warning: object.health_warning.clone(),
             records_outcomes: object.records_outcomes,
             concurrent_queries: object.concurrent_queries.clone(),
+            inspector: object.inspector.clone(),
             supervisor: object.supervisor.clone().inspect(|it| it.use_directory(object.place.get())),
             needs_snapshot_at: AtomicU64::new(0),
             replay_guard: object.replay_guard.clone(),

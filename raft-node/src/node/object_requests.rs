@@ -244,6 +244,45 @@ impl Node {
         within(budget.left(), reply).await.unwrap_or(Err(RequestError::ReadTimeout))
     }
 
+    /// Reads a page of this node's replica. The route has authorized the caller. `request` gets the remaining
+    /// time.
+    pub(crate) async fn inspect_object(
+        &self,
+        object: &RunningObject,
+        request: impl FnOnce(Duration) -> String,
+        options: ReadOptions,
+        accepts_halted: bool,
+    ) -> Result<Bytes, RequestError> {
+        let (name, budget) = (object.name(), self.budget(options.timeout));
+        let Some(inspector) = &object.inspector else {
+            let reason =
+                format!("{name} cannot be browsed, because it is written in Rust or C: use `client query`");
+            return Err(RequestError::Invalid(reason));
+        };
+        let options = self.check_can_read(options)?;
+        let caught_up = async {
+            match object.concurrent_queries {
+                // This also opens the database.
+                Some(_) => self.query_object(object, Bytes::new(), options).await,
+                None => self.pass_query(object.address.nothing(), options).await,
+            }
+        };
+        tokio::select! {
+            biased;
+            _ = object.until_failed() => {}
+            caught_up = caught_up => drop(caught_up?),
+        }
+        // This node may have learned meanwhile that the cluster requires tokens.
+        self.check_admitted()?;
+        check_not_removed(object)?;
+        if object.has_failed() && !accepts_halted {
+            let reason = format!("{name} is halted: choose a replica (--node) to read it anyway");
+            return Err(RequestError::Failed { reason });
+        }
+        let page = within(budget.left(), inspector.run(object, || request(budget.left()))).await;
+        page.ok_or(RequestError::ReadTimeout)?.ok_or_else(|| self.gone())?.map_err(RequestError::Invalid)
+    }
+
     /// Makes a call of the program that embeds this node, which cannot try another node as a client does. So
     /// if the object is halted and a healthy replica can heal it, this waits for that, and retries. `call`
     /// gets the remaining time. A command must be in a session.

@@ -34,6 +34,11 @@ pub(super) fn json(text: &str) -> String {
     escaped(&text, |_| false).into_owned()
 }
 
+/// Returns text for a cell of a table.
+pub(super) fn cell(text: &str) -> String {
+    escaped(text, |_| false).into_owned()
+}
+
 /// Returns output for a terminal, with nothing that controls it except line breaks and tabs.
 pub(super) fn for_terminal(output: &[u8]) -> Vec<u8> {
     escaped(&String::from_utf8_lossy(output), |c| matches!(c, '\n' | '\t')).as_bytes().to_vec()

@@ -12,6 +12,7 @@ pub(crate) mod format;
 mod hints;
 mod history;
 mod import;
+mod inspection;
 mod job;
 mod leases;
 mod lock;

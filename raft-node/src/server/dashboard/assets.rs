@@ -84,6 +84,7 @@ const MODULES: &[(&str, &str)] = &[
     ("contents.js", include_asset!("contents.js")),
     ("leases.js", include_asset!("leases.js")),
     ("objects.js", include_asset!("objects.js")),
+    ("inspector.js", include_asset!("inspector.js")),
     ("permissions.js", include_asset!("permissions.js")),
     (MAIN, include_asset!("main.js")),
 ];

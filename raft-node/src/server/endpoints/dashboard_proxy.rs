@@ -98,7 +98,17 @@ impl DashboardProxy {
         let relay = self.relay(route, parts, body, connection).await?;
         let page =
             if route.is(RouteFlag::Listing) { Some(self.responses.wait(LISTING_BYTES).await?) } else { None };
-        let result = self.client.relay(relay).await.map_err(problem)?;
+        let result = if route.id == "inspect" {
+            // It is a read, and may be for one member only.
+            let Query { on, node_id, consistency, timeout, .. } =
+                Query::parse(parts.uri.query(), route.params)?;
+            let client = timeout.map_or_else(|| self.client.clone(), |it| self.client.with_timeout(it));
+            let client = client.with_consistency(consistency);
+            client.inspect(on.as_deref(), node_id.as_deref(), relay.body).await
+        } else {
+            self.client.relay(relay).await
+        };
+        let result = result.map_err(problem)?;
         let reservation = self.responses.fit(page, result.body.len()).await?;
         Ok(response(result, reservation))
     }

@@ -17,6 +17,7 @@ mod duplicate_process;
 mod fast_calls;
 mod health;
 pub(crate) mod in_process;
+mod inspection;
 mod json_request;
 mod leases;
 mod limit_metrics;

@@ -17,6 +17,7 @@ from typing import Any, Protocol, TypeVar, cast
 from raft_py._errors import BadRequestError, ConfigError
 from raft_py._log import warn_in_background, warn_visibly_once
 from raft_py._objects.execution_context import CommandStamp, context
+from raft_py._objects.inspection import Page
 from raft_py._objects.machine_host import MachineFailure, describe_error, format_user_traceback
 from raft_py._objects.machine_protocol import has_method
 from raft_py._objects.method_dispatcher import MethodDispatcher
@@ -29,6 +30,7 @@ from raft_py._sql.connection import Connection
 from raft_py._sql.database_file import NodeRow, connect_read_only
 from raft_py._sql.errors import quote_statement
 from raft_py._sql.failures import Failure, is_corrupt
+from raft_py._sql.inspection import read_rows
 from raft_py._sql.level5_executor import Level5Executor
 from raft_py._sql.outcome_record import MAX_RECORDED_RESULT, ReplicaRequest, Step
 from raft_py._sql.record_executor import RecordExecutor
@@ -167,6 +169,9 @@ class DatabaseHost(OnDiskHost):
         """Runs a query on one state, beside the commands. An empty one only waits for them."""
         with self.machine.db if query else contextlib.nullcontext():
             return super().query(query)
+
+    def _read_page(self, path: list[str], sql: str | None, offset: int, seconds: float) -> Page:
+        return read_rows(self.machine.db._readers, path, sql, offset, seconds)
 
     def digest(self) -> int:
         """Hashes all rows, in a simulation."""

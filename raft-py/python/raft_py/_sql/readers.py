@@ -13,6 +13,7 @@ from raft_py._sql.rules import refused_action
 _MAX_IDLE_CONNECTIONS = 8
 # How long reads can delay the installation of a snapshot.
 _GRACE_SECONDS = 1.0
+_UNSAFE_FUNCTIONS = ("load_extension", "fts3_tokenizer")
 
 
 class Reader:
@@ -29,6 +30,8 @@ class Reader:
         """Held during each use of the connection, because another thread may close it."""
         self.cursors: set[sqlite3.Cursor] = set()
         self.is_revoked = self._is_internal = False
+        self.is_for_inspection = False
+        """Whether it runs an operator's statement. It has other settings then, so it is not reused."""
         sqlite.set_authorizer(self._authorize)
 
     def _authorize(
@@ -37,6 +40,8 @@ class Reader:
         if self._is_internal or (action == sqlite3.SQLITE_PRAGMA and is_local_read(first or "", second)):
             return sqlite3.SQLITE_OK
         refusal = refused_action(action, first, second, schema, is_command=False)
+        if self.is_for_inspection and action == sqlite3.SQLITE_FUNCTION and second in _UNSAFE_FUNCTIONS:
+            refusal = f"{second}() is refused: it can run native code"
         self.refusal = self.refusal or refusal
         return sqlite3.SQLITE_DENY if refusal else sqlite3.SQLITE_OK
 
@@ -123,7 +128,8 @@ class ReaderPool:
             reader.users -= 1
             if reader.users or reader not in self.readers:
                 return
-            if self._is_closed or len(self._idle) >= _MAX_IDLE_CONNECTIONS or reader.sqlite.in_transaction:
+            is_needed = not self._is_closed and len(self._idle) < _MAX_IDLE_CONNECTIONS
+            if not is_needed or reader.is_for_inspection or reader.sqlite.in_transaction:
                 self._discard(reader)
             else:
                 self._idle.append(reader)
