@@ -10,7 +10,7 @@ import pytest
 import suite
 import suite_table
 from bench_targets import Load
-from suite_model import Row, Workload, at_least_times
+from suite_model import Row, Workload
 from suite_page import LABELS, SECTIONS
 
 pytestmark = pytest.mark.full
@@ -37,10 +37,10 @@ def test_a_path_that_needs_more_instructions_is_found() -> None:
     ("paired", "ratio"), [(True, "0.75× (0.50 to 3.0)"), (False, "0.75×")], ids=["alternating", "separate"]
 )
 def test_rounds_give_a_median_and_a_range(paired: bool, ratio: str) -> None:
-    row = Row("rate", "Calls", "/s", at_least_times(1))
+    row = Row("rate", "Calls", "/s")
     workload = Workload("calls", print, [row], 1, paired=paired)
     result = {"raft": {"rate": [1000, 6000, 1500]}, "etcd": {"rate": [2000, 2000, 2500]}}
-    expected = ["1,500/s (1,000 to 6,000)", "2,000/s (2,000 to 2,500)", ratio, "≥ 1×", "**no**"]
+    expected = ["1,500/s (1,000 to 6,000)", "2,000/s (2,000 to 2,500)", ratio]
     assert suite_table.cells(workload, row, result) == expected
 
 

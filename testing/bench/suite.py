@@ -1,10 +1,10 @@
 #!/usr/bin/env python3
-"""Runs benchmark workloads, and prints their results beside their targets.
+"""Runs benchmark workloads, and prints their results.
 
 Without names, it runs all sections of testing/bench/README.md. It rewrites a section as soon as all of its
 workloads have finished in this run. Names run in the given order.
 Each workload runs in child processes with limits on time and memory.
-Logs are in target/bench. The exit code is 1 if a workload did not finish; a missed target does not affect it.
+Logs are in target/bench. The exit code is 1 if a workload did not finish.
 """
 
 import argparse
@@ -38,6 +38,7 @@ import suite_queue
 import suite_resources
 import suite_table
 import suite_throughput
+import suite_web
 from raft_harness import Process
 from raft_harness.releases import package_of_0_5
 from suite_model import OURS, SAMPLES, SYSTEMS, Run, Value, Workload
@@ -57,6 +58,7 @@ MODULES = (
     suite_kubernetes,
     suite_cache,
     suite_celery,
+    suite_web,
 )
 WORKLOADS: dict[str, Workload] = {one.name: one for module in MODULES for one in module.WORKLOADS}
 PAGE = Path(__file__).with_name("README.md")

@@ -61,10 +61,10 @@ def measure_database(run: Run) -> None:
 
 
 ROWS = [
-    Row("get 1", "Median latency of Django's `cache.get`, one node", "µs", None),
-    Row("get 3", "… three nodes", "µs", None),
-    Row("set 1", "Median latency of Django's `cache.set`, one node", "µs", None),
-    Row("set 3", "… three nodes", "µs", None),
+    Row("get 1", "Median latency of Django's `cache.get`, one node", "µs"),
+    Row("get 3", "… three nodes", "µs"),
+    Row("set 1", "Median latency of Django's `cache.set`, one node", "µs"),
+    Row("set 3", "… three nodes", "µs"),
 ]
 NEEDS = ("raft_py", "raft-server", "Django")
 _workload = partial(Workload, rows=ROWS, seconds=20, paired=True)

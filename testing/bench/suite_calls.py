@@ -13,7 +13,7 @@ import python_counter
 from python_counter import WORKER
 from raft_harness.ports import free_ports
 from redis_servers import NEEDS_REDIS, REDIS, redis_server
-from suite_model import OURS, Row, Run, Target, Workload, at_least_times, at_most_times
+from suite_model import OURS, Row, Run, Workload
 
 PYSYNCOBJ = "PySyncObj"
 IN_FLIGHT = 1000
@@ -42,7 +42,6 @@ class Comparison(NamedTuple):
     label: str
     ours: Side
     theirs: Side
-    target: Target | None = None
 
 
 def measure_counter(library: str, trials: Sequence[Trial], run: Run, directory: Path) -> Iterator[float]:
@@ -103,7 +102,7 @@ def workload(
     name: str, baseline: str, needs: Sequence[str], seconds: int, *comparisons: Comparison
 ) -> Workload:
     rows = [
-        Row(str(n), one.label, "ms" if one.ours.trial == FAILOVER else "/s", one.target)
+        Row(str(n), one.label, "ms" if one.ours.trial == FAILOVER else "/s")
         for n, one in enumerate(comparisons)
     ]
     run = partial(measure, comparisons, baseline)
@@ -115,34 +114,26 @@ BEST = ("PySyncObj unbatched", "PySyncObj short timers")
 JOURNAL = tuple(f"{library} journal" for library in BEST)
 
 AGAINST_PYSYNCOBJ = [
-    Comparison("Sequential calls", Side(CALL), Side(CALL, BEST), at_least_times(0.75)),
-    Comparison("… against its default settings", Side(CALL), Side(CALL, DEFAULT), at_least_times(1)),
+    Comparison("Sequential calls", Side(CALL), Side(CALL, BEST)),
+    Comparison("… against its default settings", Side(CALL), Side(CALL, DEFAULT)),
     Comparison("… against its journal", Side(CALL), Side(CALL, JOURNAL)),
-    Comparison(
-        "… with `ephemeral=True`", Side(CALL, ("raft_py ephemeral",)), Side(CALL, BEST), at_least_times(1.4)
-    ),
+    Comparison("… with `ephemeral=True`", Side(CALL, ("raft_py ephemeral",)), Side(CALL, BEST)),
     Comparison("… on a follower", Side(FOLLOWER_CALL), Side(FOLLOWER_CALL, BEST)),
     Comparison(
         "1,000 concurrent `call_async`, against awaited calls",
         Side(AWAITED),
         Side(AWAITED, BEST),
-        at_least_times(1),
     ),
-    Comparison("… against callbacks", Side(AWAITED), Side(CALLBACKS, BEST), at_least_times(0.6)),
+    Comparison("… against callbacks", Side(AWAITED), Side(CALLBACKS, BEST)),
     Comparison(
         "… from another worker, against callbacks",
         Side(Trial("awaited", WORKER), WORKERS),
         Side(CALLBACKS, BEST),
-        at_least_times(0.6),
     ),
-    Comparison(
-        "A `Batch` of 1,000 calls, against callbacks", Side(BATCH), Side(CALLBACKS, BEST), at_least_times(1)
-    ),
+    Comparison("A `Batch` of 1,000 calls, against callbacks", Side(BATCH), Side(CALLBACKS, BEST)),
     Comparison("… against callbacks with its journal", Side(BATCH), Side(CALLBACKS, JOURNAL)),
-    Comparison(
-        "Failover after `kill -9` of the leader", Side(FAILOVER), Side(FAILOVER, BEST), at_most_times(1)
-    ),
-    Comparison("… against its default settings", Side(FAILOVER), Side(FAILOVER, DEFAULT), at_most_times(1)),
+    Comparison("Failover after `kill -9` of the leader", Side(FAILOVER), Side(FAILOVER, BEST)),
+    Comparison("… against its default settings", Side(FAILOVER), Side(FAILOVER, DEFAULT)),
 ]
 AGAINST_REDIS = [
     Comparison(

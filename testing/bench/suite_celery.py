@@ -15,7 +15,7 @@ from raft_harness import Cluster, Process, procfs
 from raft_harness.web_servers import kill_group
 from redis_servers import REDIS, redis_server
 from suite_model import OURS, Row, Run, Workload
-from suite_queue import HALF, NEEDS, VALUE
+from suite_queue import NEEDS, VALUE
 
 
 def length(value: str) -> int:
@@ -81,9 +81,9 @@ def measure(run: Run) -> None:
 
 
 ROWS = [
-    Row("rate 1", "Celery tasks through a worker, one node", "/s", HALF),
-    Row("rate 3", "… three nodes", "/s", None),
-    Row("cpu 1", "CPU time of all processes for a Celery task, one node", "µs", None),
-    Row("cpu 3", "… three nodes", "µs", None),
+    Row("rate 1", "Celery tasks through a worker, one node", "/s"),
+    Row("rate 3", "… three nodes", "/s"),
+    Row("cpu 1", "CPU time of all processes for a Celery task, one node", "µs"),
+    Row("cpu 3", "… three nodes", "µs"),
 ]
 WORKLOADS = [Workload("celery", measure, ROWS, 180, paired=True, baseline=REDIS, needs=(*NEEDS, "Celery"))]

@@ -19,7 +19,7 @@ from functools import partial
 from pathlib import Path
 
 from suite_cluster import Deployment, Link, deploy
-from suite_model import OURS, Row, Run, Workload, at_most, at_most_times
+from suite_model import OURS, Row, Run, Workload
 
 WRITE_INTERVAL = 0.001
 TRIAL_TIMEOUT = 20
@@ -148,14 +148,14 @@ def measure(
     run.record("p90", sorted(took)[math.ceil(0.9 * trials) - 1])
 
 
-def workloads(name: str, failure: signal.Signals, loopback_median: float) -> list[Workload]:
+def workloads(name: str, failure: signal.Signals) -> list[Workload]:
     near = [
-        Row("median", f"Leader gets {failure.name}: next write, median", "ms", at_most(loopback_median)),
+        Row("median", f"Leader gets {failure.name}: next write, median", "ms"),
         Row("p90", "… p90", "ms"),
     ]
     far = [
         Row("median", f"Leader gets {failure.name}, 100 ms round trip: next write, median", "ms"),
-        Row("p90", "… ninth fastest of 10 trials", "ms", at_most(1000)),
+        Row("p90", "… ninth fastest of 10 trials", "ms"),
     ]
     return [
         Workload(name, partial(measure, failure, None), near, seconds=50),
@@ -163,14 +163,13 @@ def workloads(name: str, failure: signal.Signals, loopback_median: float) -> lis
     ]
 
 
-# The loopback targets keep the medians of 0.2.0: up to 16 ms, and 194 ms with a tenth for noise.
 WORKLOADS = [
-    *workloads("failover-kill", signal.SIGKILL, 16),
-    *workloads("failover-pause", signal.SIGSTOP, 215),
+    *workloads("failover-kill", signal.SIGKILL),
+    *workloads("failover-pause", signal.SIGSTOP),
     Workload(
         "failover-pause-equal",
         partial(measure, signal.SIGSTOP, None, etcd_options=EQUAL_TIMEOUTS),
-        [Row("median", "Leader gets SIGSTOP, equal timeouts: next write, median", "ms", at_most_times(1.1))],
+        [Row("median", "Leader gets SIGSTOP, equal timeouts: next write, median", "ms")],
         seconds=30,
     ),
     Workload(

@@ -5,7 +5,7 @@ from dataclasses import asdict
 from bench_tools import etcd_binary
 from raft_harness.kubernetes import scenario
 from raft_harness.kubernetes_setup import unavailable_reason
-from suite_model import ETCD, NONE, Row, Run, Workload, at_most_times
+from suite_model import ETCD, Row, Run, Workload
 
 
 def measure(run: Run) -> None:
@@ -18,9 +18,9 @@ def measure(run: Run) -> None:
 
 
 ROWS = [
-    Row("cpu_seconds", "Kubernetes through faults: CPU time of all nodes", "s", at_most_times(0.6)),
+    Row("cpu_seconds", "Kubernetes through faults: CPU time of all nodes", "s"),
     Row("peak_mib", "… peak memory of a node", "MiB"),
-    Row("missed_events", "… events missed", target=NONE),
+    Row("missed_events", "… events missed"),
     Row("relists", "… relists"),
     Row("failed_writes", "… failed writes"),
     Row("failed_lists", "… failed paginated lists"),

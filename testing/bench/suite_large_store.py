@@ -14,7 +14,7 @@ from raft_harness import Unreachable, WaitTimeout, eventually
 from raft_harness.etcd_api import encode, get, put
 from suite_client import ALL_KEYS, Client, key, put_keys, send_all
 from suite_cluster import Deployment, deploy
-from suite_model import MIB, NONE, OURS, Row, Run, Workload, at_most_times
+from suite_model import MIB, OURS, Row, Run, Workload
 
 KEYS = 1_000_000
 DELETED_KEYS = 100_000
@@ -62,7 +62,6 @@ class Request:
     label: str
     send: Callable[[Store], bool]
     counterpart: str | None = None
-    target: float = 1
 
 
 def delete_over_grpc(store: Store) -> bool:
@@ -108,7 +107,7 @@ REQUESTS = [
     Request(FULL_RANGE, lambda store: store.range({})),
     Request("a transaction of a put and that range", lambda store: store.grpc("KV/Txn", PUT_AND_RANGE)),
     Request("10,000 keys from `/api/keys`", lambda store: store.http("/api/keys?limit=10000"), FULL_RANGE),
-    Request(LEASES, lambda store: store.grpc("Lease/LeaseLeases"), target=2),
+    Request(LEASES, lambda store: store.grpc("Lease/LeaseLeases")),
     Request("`/api/leases`", lambda store: store.http("/api/leases"), LEASES),
     Request("HashKV", lambda store: store.grpc("Maintenance/HashKV")),
     Request("a backup", backup),
@@ -224,14 +223,11 @@ def measure(run: Run) -> None:
 
 
 ROWS = [
-    Row("leases written", "300,000 leases, 30 MB of puts: written by a node", "MiB", at_most_times(1.2)),
-    Row("leases elections", "… elections", target=NONE),
+    Row("leases written", "300,000 leases, 30 MB of puts: written by a node", "MiB"),
+    Row("leases elections", "… elections"),
     Row("memory", "1,000,000 keys, 500,000 leases: memory of a node", "MiB"),
-    Row("elections", "… elections during all requests below", target=NONE),
-    *(
-        Row(one.label, f"… write p99 beside {one.label}", "ms", at_most_times(one.target), one.counterpart)
-        for one in REQUESTS
-    ),
+    Row("elections", "… elections during all requests below"),
+    *(Row(one.label, f"… write p99 beside {one.label}", "ms", one.counterpart) for one in REQUESTS),
 ]
 
 WORKLOADS = [Workload("large-store", measure, ROWS, seconds=420)]

@@ -7,8 +7,8 @@ from functools import partial
 from bench_targets import Load
 from compare import in_turn
 from raft_harness import Cluster
-from suite_model import OURS, Row, Run, Workload, at_most_times
-from suite_throughput import PARITY, requests, start
+from suite_model import OURS, Row, Run, Workload
+from suite_throughput import requests, start
 
 MINIMAL_LOG, PLAIN_WRITE = "Minimal log", "Plain write"
 
@@ -41,8 +41,8 @@ def measure_lock(run: Run) -> None:
     run.record("median", 1e6 * statistics.median(writes), PLAIN_WRITE)
 
 
-WRITE_ROW = Row("median", "One write at a time, median", "µs", at_most_times(1.4))
-LOCK_ROW = Row("median", "Uncontended Python lock and release, median", "µs", at_most_times(3))
+WRITE_ROW = Row("median", "One write at a time, median", "µs")
+LOCK_ROW = Row("median", "Uncontended Python lock and release, median", "µs")
 
 WRITE_NEEDS = ("raft-server", "raft-bench", "raft-bench-bare")
 LOCK_NEEDS = ("raft-server", "raft_py")
@@ -53,5 +53,5 @@ _workload = partial(Workload, paired=True)
 WORKLOADS = [
     _workload("single-write", measure_single_write, [WRITE_ROW], 35, baseline=MINIMAL_LOG, needs=WRITE_NEEDS),
     _workload("lock", measure_lock, [LOCK_ROW], 10, baseline=PLAIN_WRITE, needs=LOCK_NEEDS),
-    requests("openraft", ("embedded", "openraft"), {64: PARITY}, OPENRAFT_NEEDS, baseline="openraft"),
+    requests("openraft", ("embedded", "openraft"), [64], OPENRAFT_NEEDS, baseline="openraft"),
 ]

@@ -1,4 +1,4 @@
-"""The types of `suite.py`: a workload, its rows in the table, and their targets."""
+"""The types of `suite.py`: a workload, and its rows in the table."""
 
 import json
 from collections.abc import Callable, Sequence
@@ -34,38 +34,12 @@ class Run:
 
 
 @dataclass(frozen=True)
-class Target:
-    """A bound on our result: a constant, or a multiple of the baseline's result."""
-
-    bound: float
-    relative: bool = False
-    is_minimum: bool = False
-
-
-def at_most(bound: float) -> Target:
-    return Target(bound)
-
-
-def at_most_times(factor: float) -> Target:
-    return Target(factor, relative=True)
-
-
-def at_least_times(factor: float) -> Target:
-    return Target(factor, relative=True, is_minimum=True)
-
-
-NONE = at_most(0)
-NO_MORE_THAN_ETCD = at_most_times(1)
-
-
-@dataclass(frozen=True)
 class Row:
     """A row of the table. `etcd_metric` names etcd's counterpart of a request that only we have."""
 
     metric: str
     label: str
     unit: str = ""
-    target: Target | None = NO_MORE_THAN_ETCD
     etcd_metric: str | None = None
 
 

@@ -13,7 +13,7 @@ from functools import partial
 from raft_harness import Process, Unreachable
 from raft_harness.etcd_api import b64
 from suite_cluster import Deployment, Link, deploy
-from suite_model import NONE, SYSTEMS, Row, Run, Workload
+from suite_model import SYSTEMS, Row, Run, Workload
 
 SMALL_INTERVAL = 0.25
 LARGE_INTERVAL = 5
@@ -90,8 +90,8 @@ def measure_busy_host(run: Run) -> None:
 
 def link_workload(name: str, label: str, link: Link, large_writers: int = 0, *more: Row) -> Workload:
     rows = [
-        Row("elections", f"{label}: elections", target=NONE),
-        Row("failed", "… failed requests", "", NONE),
+        Row("elections", f"{label}: elections"),
+        Row("failed", "… failed requests"),
     ]
     measure = partial(measure_link, link, large_writers)
     return Workload(f"link-{name}", measure, [*rows, *more], seconds=140, group="links")

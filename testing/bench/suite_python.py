@@ -12,7 +12,7 @@ import python_counter
 import python_dict
 from raft_harness.ports import free_ports
 from suite_calls import IN_FLIGHT, PYSYNCOBJ
-from suite_model import OURS, Row, Run, Value, Workload, at_least_times, at_most, at_most_times
+from suite_model import OURS, Row, Run, Value, Workload
 
 BASELINE = "Baseline"
 PREVIOUS_PACKAGE = "RAFT_PREVIOUS_PACKAGE"
@@ -63,33 +63,27 @@ def measure_database(run: Run) -> None:
 
 
 LARGE_ROWS = [
-    Row("fill", "Filling a `ReplDict` with 1,000,000 records on one node", "ms", at_most_times(1)),
-    Row("restart", "… its restart", "ms", at_most_times(1.2)),
-    Row("memory", "… its peak memory", "MiB", at_most_times(1.2)),
+    Row("fill", "Filling a `ReplDict` with 1,000,000 records on one node", "ms"),
+    Row("restart", "… its restart", "ms"),
+    Row("memory", "… its peak memory", "MiB"),
 ]
 SNAPSHOT_ROWS = [
     Row(
         "write",
         "Slowest write during a snapshot of those records, against `pickle.dumps`",
         "ms",
-        at_most_times(1),
     ),
-    Row(
-        "pause", "… longest pause of other threads, against the snapshot's duration", "ms", at_most_times(0.1)
-    ),
+    Row("pause", "… longest pause of other threads, against the snapshot's duration", "ms"),
 ]
-DATABASE_ROW = Row(
-    "concurrent", "Concurrent `Database` transactions, against 0.5.0", "/s", at_least_times(2.5)
-)
+DATABASE_ROW = Row("concurrent", "Concurrent `Database` transactions, against 0.5.0", "/s")
 
 PAGE_ROWS = [
     Row(
         "last-page",
         "CPU time to browse the last page of 500,000 records, against `pickle.dumps`",
         "ms",
-        at_most(10),
     ),
-    Row("middle-page", "… the middle page, which is the slowest", "ms", at_most(10)),
+    Row("middle-page", "… the middle page, which is the slowest", "ms"),
 ]
 
 _workload = partial(Workload, paired=True, baseline=BASELINE, needs=("raft_py",))

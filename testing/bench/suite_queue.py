@@ -10,7 +10,7 @@ from multiprocessing.synchronize import Barrier
 
 from raft_harness import Cluster
 from redis_servers import NEEDS_REDIS, REDIS, redis_server
-from suite_model import OURS, Row, Run, Workload, at_least_times
+from suite_model import OURS, Row, Run, Workload
 
 CONSUMERS = (1, 16)
 VALUE = "x" * 256
@@ -96,10 +96,9 @@ def measure(run: Run) -> None:
                 run.record(str(consumers), rates, system)
 
 
-HALF = at_least_times(0.5)
 ROWS = [
-    Row("1", "Jobs put, claimed and acknowledged on one node, 1 consumer", "/s", HALF),
-    Row("16", "… 16 consumers", "/s", HALF),
+    Row("1", "Jobs put, claimed and acknowledged on one node, 1 consumer", "/s"),
+    Row("16", "… 16 consumers", "/s"),
 ]
 NEEDS = ("raft_py", "raft-server", *NEEDS_REDIS)
 WORKLOADS = [Workload("queue", measure, ROWS, 45, paired=True, baseline=REDIS, needs=NEEDS)]

@@ -17,11 +17,9 @@ from raft_harness import Process, Unreachable
 from raft_harness.etcd_api import b64, encode, put
 from suite_client import ALL_KEYS, Client, key, put_keys, put_values, send_all
 from suite_cluster import Deployment, deploy
-from suite_model import MIB, NONE, OURS, Row, Run, Workload, at_most, at_most_times
+from suite_model import MIB, OURS, Row, Run, Workload
 
 MEMORY_CAP = 2048 * MIB
-MAX_GROWTH_MIB = 2 * 256
-"""Twice the default of --max-buffer-mib."""
 LARGE_RANGE_MB = 280
 WATCHED = "watched"
 # WatchRequest.create_request, with prev_kv.
@@ -206,22 +204,22 @@ def measure_idle(run: Run) -> None:
         run.record("memory", max(memory(process)[0] for process in cluster.processes) / MIB)
 
 
-MEMORY_ROWS = [Row(name, f"Memory growth: {name}", "MiB", at_most(MAX_GROWTH_MIB)) for name in MEMORY_LOADS]
+MEMORY_ROWS = [Row(name, f"Memory growth: {name}", "MiB") for name in MEMORY_LOADS]
 MEMORY_ROWS.insert(1, Row("listings failed", "… failed listings"))
 RANGE_ROWS = [
-    Row("failed", f"One range of {LARGE_RANGE_MB} MB: failed requests", target=NONE),
+    Row("failed", f"One range of {LARGE_RANGE_MB} MB: failed requests"),
     Row("time", "… duration", "ms"),
-    Row("growth", "… memory growth", "MiB", at_most(MAX_GROWTH_MIB + LARGE_RANGE_MB * 10**6 // MIB)),
+    Row("growth", "… memory growth", "MiB"),
 ]
-EVENT_ROWS = [Row("lost", "A 1 MB put, 100 watches on one connection: events lost", target=NONE)]
+EVENT_ROWS = [Row("lost", "A 1 MB put, 100 watches on one connection: events lost")]
 RESTART_ROWS = [
-    Row("written", "Filling 1 GB: written", "MiB", at_most_times(1.2)),
+    Row("written", "Filling 1 GB: written", "MiB"),
     Row("running", "… peak memory after overwriting it", "MiB"),
-    Row("restarting", "… peak memory of a restart, relative to that", "×", at_most(1.2)),
+    Row("restarting", "… peak memory of a restart, relative to that", "×"),
     Row("time", "… restart after SIGKILL", "ms"),
 ]
 IDLE_ROWS = [
-    Row("written", "Idle cluster: written in 15 s", "bytes", NONE),
+    Row("written", "Idle cluster: written in 15 s", "bytes"),
     Row("memory", "… memory of a node", "MiB"),
 ]
 

@@ -1,9 +1,9 @@
-"""Formats the results of `suite.py`, and compares them with their targets."""
+"""Formats the results of `suite.py`."""
 
 import statistics
 from collections.abc import Callable, Mapping, Sequence
 
-from suite_model import OURS, Row, Target, Value, Workload
+from suite_model import OURS, Row, Value, Workload
 
 NO_RESULT = "no result"
 
@@ -37,24 +37,6 @@ def format_value(value: Value, unit: str) -> str:
     return f"{number(median(value))}{unit if unit in ('', '×', '/s') else f' {unit}'}{spread}"
 
 
-def format_target(target: Target, unit: str) -> str:
-    sign = "≥" if target.is_minimum else "≤"
-    if target.relative:
-        return f"{sign} {target.bound:g}×"
-    return f"{sign} {format_value(target.bound, unit)}" if target.bound else "0"
-
-
-def verdict(target: Target, ours: Value, theirs: Value) -> str:
-    if isinstance(ours, str):
-        return "**no**"
-    bound = target.bound
-    if target.relative:
-        if isinstance(theirs, str):
-            return "unknown"
-        bound *= median(theirs)
-    return "yes" if (median(ours) >= bound if target.is_minimum else median(ours) <= bound) else "**no**"
-
-
 def ratio(ours: Value, theirs: Value, paired: bool) -> str:
     """Returns the ratio of the medians. If the rounds have alternated, adds the range of their ratios."""
     if isinstance(ours, str) or isinstance(theirs, str) or not median(theirs):
@@ -66,15 +48,13 @@ def ratio(ours: Value, theirs: Value, paired: bool) -> str:
 
 
 def cells(workload: Workload, row: Row, result: Result) -> list[str]:
-    """Returns our result, the baseline's, their ratio, the target, and whether it is met."""
+    """Returns our result, the baseline's, and their ratio."""
     ours = result[OURS].get(row.metric, NO_RESULT)
     theirs = result[workload.baseline].get(row.etcd_metric or row.metric, NO_RESULT)
     return [
         format_value(ours, row.unit),
         format_value(theirs, row.unit),
         "" if row.unit in ("", "×") else ratio(ours, theirs, workload.paired),
-        format_target(row.target, row.unit) if row.target else "",
-        verdict(row.target, ours, theirs) if row.target else "",
     ]
 
 
@@ -86,5 +66,5 @@ def lines(workload: Workload, result: Result, labels: Mapping[str, str] | None =
 
 
 def markdown(title: str, baseline: str, body: Sequence[Sequence[str]]) -> str:
-    head = [title, "This project", baseline, "Ratio", "Target", "Met"]
+    head = [title, "This project", baseline, "Ratio"]
     return "\n".join(f"| {' | '.join(line)} |" for line in (head, ["---"] * len(head), *body))

@@ -10,12 +10,11 @@ from functools import partial
 from bench_targets import TARGETS, WARMUP, ExternalServer, Load, Metrics, Server
 from bench_tools import run_load
 from compare import in_turn
-from suite_model import ETCD, NONE, OURS, SERVERS, SYSTEMS, Row, Run, Workload, at_least_times
+from suite_model import ETCD, OURS, SERVERS, SYSTEMS, Row, Run, Workload
 
 HTTP = ("raft", "etcd")
 GRPC = ("raft_grpc", "grpc")
 OPERATIONS = {"put": "Writes", "get": "Linearizable reads"}
-PARITY = dict.fromkeys(OPERATIONS, 1.0)
 
 
 @dataclass(frozen=True)
@@ -89,28 +88,26 @@ def metric(load: Load) -> str:
 def requests(
     name: str,
     targets: tuple[str, str],
-    ratios: dict[int, dict[str, float]],
+    in_flight: Sequence[int],
     needs: Sequence[str],
     baseline: str = ETCD,
 ) -> Workload:
-    """`ratios` has the target of each operation, relative to the baseline, by the requests in flight."""
-    loads = [Load(operation, 3, 256, calls) for operation in OPERATIONS for calls in ratios]
+    loads = [Load(operation, 3, 256, calls) for operation in OPERATIONS for calls in in_flight]
     rows = []
     for load in loads:
         label = f"{OPERATIONS[load.operation]}, {load.calls} in flight"
-        rows.append(Row(metric(load), label, "/s", at_least_times(ratios[load.calls][load.operation])))
-        if load.calls == max(ratios):
+        rows.append(Row(metric(load), label, "/s"))
+        if load.calls == max(in_flight):
             rows.append(Row(f"{metric(load)} p99", "… p99", "ms"))
-    rows.append(Row("failed", "Failed requests", target=NONE))
+    rows.append(Row("failed", "Failed requests"))
     measure = partial(measure_requests, targets, loads, baseline)
     return Workload(name, measure, rows, 5 + 19 * len(loads), paired=True, baseline=baseline, needs=needs)
 
 
-EVENT_ROWS = [Row(str(one), f"gRPC events to {one}", "/s", at_least_times(1)) for one in AUDIENCES]
+EVENT_ROWS = [Row(str(one), f"gRPC events to {one}", "/s") for one in AUDIENCES]
 
 WORKLOADS = [
-    # About five times etcd's throughput, with a tenth for noise. One request at a time waits for the disk.
-    requests("http", HTTP, {1: PARITY, 256: {"put": 4.5, "get": 4.5}}, (*SERVERS, "raft-bench")),
-    requests("grpc", GRPC, {256: {"put": 1, "get": 2}}, (*SERVERS, "raft-bench-grpc")),
+    requests("http", HTTP, [1, 256], (*SERVERS, "raft-bench")),
+    requests("grpc", GRPC, [256], (*SERVERS, "raft-bench-grpc")),
     Workload("watch-events", measure_events, EVENT_ROWS, seconds=80, paired=True),
 ]
