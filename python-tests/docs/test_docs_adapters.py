@@ -223,10 +223,53 @@ for options in ({"host": "localhost"}, {"max_bytes": 0}, {"prefix": ""}):
 """
 
 
+LOCAL_READS = """
+import asyncio, flask, flask_caching, flask_session, pytest, raft_py.django, raft_py.flask
+from unittest import mock
+from django.conf import settings
+from django.core.exceptions import ImproperlyConfigured
+from raft_py._adapters.cache_connection import CacheConnection
+
+def is_local(call, *arguments):
+    read = CacheConnection.read_locally
+    with mock.patch.object(CacheConnection, "read_locally", autospec=True, side_effect=read) as spy:
+        call(*arguments)
+    return spy.called
+
+class SessionStore(raft_py.django.SessionStore):
+    cache_key_prefix = "custom"
+
+node = solo(request_timeout=60).start()
+settings.configure(SESSION_ENGINE="__main__")
+cache = raft_py.django.RaftCache(node, {"OPTIONS": {"LOCAL_READS": True}})
+keys = ["page", "django.contrib.sessions.cache1", "django.contrib.sessions.cached_db1", "custom1"]
+awaited = lambda key: asyncio.run(cache.aget(key))
+for read in (cache.get, cache.has_key, lambda key: cache.get_many(["a", key]), awaited):
+    assert [is_local(read, key) for key in keys] == [True, False, False, False]
+cache.set("n", 0.5)
+assert not is_local(cache.incr, "n") and not is_local(cache.lock("lock").locked)
+assert not is_local(raft_py.django.RaftCache(node, {}).get, "page")
+pytest.raises(ImproperlyConfigured, raft_py.django.RaftCache, node, {"OPTIONS": {"LOCAL_READS": "no"}})
+
+app = flask.Flask("app")
+app.config.update(CACHE_TYPE="raft_py.flask.RaftCache", CACHE_RAFT_URL=node)
+app.config.update(CACHE_OPTIONS={"local_reads": True})
+cache = flask_caching.Cache(app).cache
+app.config.update(SESSION_TYPE="cachelib", SESSION_CACHELIB=cache, SESSION_KEY_PREFIX="custom", TESTING=True)
+flask_session.Session(app)
+app.get("/")(lambda: flask.session.setdefault("id", os.urandom(8).hex()))
+browser = app.test_client()
+assert browser.get("/").text == browser.get("/").text and not is_local(browser.get, "/")
+assert is_local(cache.get, "page")
+with app.app_context():
+    assert all(is_local(read, "page") for read in (cache.get, cache.has, cache.get_many))
+"""
+
+
 @pytest.mark.parametrize(
     "program",
-    [EACH_METHOD, SESSIONS, OUTAGE, DJANGO_REDIS, FLASK],
-    ids=["each method", "sessions survive errors", "outage", "django-redis", "flask"],
+    [EACH_METHOD, SESSIONS, OUTAGE, DJANGO_REDIS, FLASK, LOCAL_READS],
+    ids=["each method", "sessions survive errors", "outage", "django-redis", "flask", "local reads"],
 )
 def test_blocking_and_async_calls(program: str, packages: Path) -> None:
     env = environment()

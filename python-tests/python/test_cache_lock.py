@@ -12,8 +12,8 @@ from raft_harness import TIMEOUT
 from raft_py import BadRequestError, ConflictError, RaftNode
 from raft_py._adapters import cache_entries
 from raft_py._adapters.cache import SharedCache
+from raft_py._adapters.cache_connection import CacheConnection
 from raft_py._adapters.cache_lock import CacheLock
-from raft_py._adapters.connection import Connection
 from raft_py._coroutines import Mode, run_blocking
 from raft_py._kv import composite_requests
 
@@ -26,7 +26,7 @@ def _without_redis(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def lock_of(node: RaftNode, timeout: float | None = None, wait: float = TIMEOUT) -> CacheLock:
-    return CacheLock(Connection(node, Mode.BLOCKING), KEY, "name", timeout, 0.005, True, wait, True)
+    return CacheLock(CacheConnection(node, Mode.BLOCKING), KEY, "name", timeout, 0.005, True, wait, True)
 
 
 def test_threads_that_share_a_lock_exclude_each_other(node: RaftNode) -> None:
@@ -60,7 +60,7 @@ def test_an_owner_that_has_timed_out_cannot_change_the_lock(node: RaftNode) -> N
 def test_a_timeout_is_extended_or_replaced(node: RaftNode) -> None:
     def remaining() -> float:
         request = composite_requests.remaining_time(next(node.items(KEY)).lease)
-        return round(run_blocking(Connection(node, Mode.BLOCKING).send(request)), -3)
+        return round(run_blocking(CacheConnection(node, Mode.BLOCKING).send(request)), -3)
 
     with lock_of(node, 1000) as lock:
         assert (lock.extend(2000), remaining()) == (True, 3000)
@@ -74,7 +74,7 @@ def test_a_timeout_is_extended_or_replaced(node: RaftNode) -> None:
 
 @pytest.mark.full
 def test_only_a_deletion_ends_a_lock_early(node: RaftNode, monkeypatch: pytest.MonkeyPatch) -> None:
-    cache, lock = SharedCache(Connection(node, Mode.BLOCKING), "c/", 10_000), lock_of(node, 1000)
+    cache, lock = SharedCache(CacheConnection(node, Mode.BLOCKING), "c/", 10_000), lock_of(node, 1000)
     lock.acquire()
     monkeypatch.setattr(cache_entries, "time", SimpleNamespace(time=lambda: time.time() + 5000))
     for n in range(5):

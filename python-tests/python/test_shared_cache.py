@@ -17,7 +17,7 @@ from raft_harness.python_binding import solo
 from raft_py import BadRequestError, ConfigError, Key, RaftClient, RaftNode, TooLargeError
 from raft_py._adapters import cache_entries, cache_shards
 from raft_py._adapters.cache import SharedCache
-from raft_py._adapters.connection import Connection
+from raft_py._adapters.cache_connection import CacheConnection
 from raft_py._coroutines import Mode, run_blocking
 
 LONG = 100_000
@@ -28,7 +28,7 @@ class Blocking:
     """Runs the methods of a cache for a blocking caller."""
 
     def __init__(self, location: object, max_bytes: int | None = None) -> None:
-        self._cache = SharedCache(Connection(location, Mode.BLOCKING), "c/", max_bytes)
+        self._cache = SharedCache(CacheConnection(location, Mode.BLOCKING), "c/", max_bytes)
 
     def __getattr__(self, name: str) -> Callable[..., Any]:
         return lambda *arguments, **named: run_blocking(getattr(self._cache, name)(*arguments, **named))
@@ -105,7 +105,7 @@ def test_touch_changes_when_the_memory_is_freed(node: RaftNode) -> None:
 @pytest.mark.full
 def test_concurrent_calls_are_atomic(node: RaftNode) -> None:
     async def main() -> None:
-        cache = SharedCache(Connection(node, Mode.ASYNC), "c/")
+        cache = SharedCache(CacheConnection(node, Mode.ASYNC), "c/")
         assert sum(await asyncio.gather(*(cache.add("lock", n, LONG) for n in range(20)))) == 1
         for start in (0, 0.5, 2**63 - 10):
             await cache.set_many({"n": start}, LONG)
@@ -176,11 +176,28 @@ def test_concurrent_writers_never_exceed_the_size_limit(
             sizes.append(size(node))
 
     async def main() -> None:
-        cache = SharedCache(Connection(node, Mode.ASYNC), "c/", 60_000)
+        cache = SharedCache(CacheConnection(node, Mode.ASYNC), "c/", 60_000)
         await asyncio.gather(*(write(cache, random.Random(seed)) for seed in range(4)))
 
     asyncio.run(main())
     assert 30_000 < max(sizes) <= 60_000
+
+
+@pytest.mark.parametrize("is_old_node", [False, pytest.param(True, marks=pytest.mark.full)])
+def test_a_shard_is_measured_without_its_values(node: RaftNode, is_old_node: bool) -> None:
+    Blocking(node).set_many({"large": bytes(50_000), "number": 10**15, "small": ""}, LONG)
+    call, received = node._backend.call, []
+
+    async def record(mode: Mode, name: str, method: str, path: str, *others: Any) -> Any:
+        path = path.replace("truncate=", "unknown=") if is_old_node else path
+        received.append(await call(mode, name, method, path, *others))
+        return received[-1]
+
+    with mock.patch.object(node._backend, "call", record):
+        shard = cache_shards.Shard.of("c/", "c/0000/", 100_000)
+        entries = run_blocking(shard._measure(CacheConnection(node, Mode.BLOCKING)))
+    assert sum(entry.size for entry in entries if entry.is_live) == size(node)
+    assert (len(repr(received)) > 2000) == is_old_node
 
 
 def test_one_writer_evicts_while_the_others_wait(node: RaftNode, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -190,7 +207,7 @@ def test_one_writer_evicts_while_the_others_wait(node: RaftNode, monkeypatch: py
     monkeypatch.setattr(cache_shards, "_EVICTION_TTL", LONG)
 
     async def main() -> list[list[str]]:
-        cache = SharedCache(Connection(node, Mode.ASYNC), "c/", 100_000)
+        cache = SharedCache(CacheConnection(node, Mode.ASYNC), "c/", 100_000)
         return await asyncio.gather(*(cache.set_many({str(n): bytes(2000)}, None) for n in range(8)))
 
     assert (asyncio.run(main()), len(scans)) == ([[]] * 8, 1)
@@ -201,7 +218,7 @@ def test_a_bulk_call_is_one_write(node: RaftNode, max_bytes: int | None) -> None
     cache, values = Blocking(node, max_bytes), {str(n): [n] for n in range(300)}
 
     def writes(call: Callable[..., Any], *arguments: Any) -> int:
-        with mock.patch.object(Connection, "txn", autospec=True, side_effect=Connection.txn) as txn:
+        with mock.patch.object(CacheConnection, "txn", autospec=True, side_effect=CacheConnection.txn) as txn:
             call(*arguments)
         return txn.call_count
 

@@ -110,7 +110,7 @@ def test_stubtest(tmp_path: Path) -> None:
     ]
     (tmp_path / "cached").write_text("\n".join([*cached, *special, *(f"{it}.*" for it in ADAPTERS)]))
     (tmp_path / "mypy.ini").write_text(
-        "[mypy]\n[mypy-cachelib.*,celery.*,django.*,flask_caching.*,kombu.*,limits.*]\n"
+        "[mypy]\n[mypy-cachelib.*,celery.*,django.*,flask.*,flask_caching.*,kombu.*,limits.*]\n"
         "ignore_missing_imports = True\nfollow_imports = skip\n"
     )
     options = ["--allowlist", "cached", "--ignore-unused-allowlist", "--mypy-config-file", "mypy.ini"]

@@ -21,11 +21,17 @@ use crate::settings::TlsArguments;
 pub(crate) struct ClientSettings {
     config: ClientConfig,
     credentials: Credentials,
+    /// Whether the first endpoint is on this host.
+    is_first_local: bool,
 }
 
 impl ClientSettings {
     pub(crate) fn connect(&self) -> Result<Client, Failure> {
-        Client::with_credentials(self.config.clone(), self.credentials.clone())
+        let client = Client::with_credentials(self.config.clone(), self.credentials.clone())?;
+        if self.is_first_local {
+            client.inner().mark_first_endpoint_local();
+        }
+        Ok(client)
     }
 }
 
@@ -33,6 +39,7 @@ impl ClientSettings {
 impl ClientSettings {
     /// `None` means the default.
     #[new]
+    #[pyo3(signature = (endpoints, timeout, consistency, tls, token, is_first_local=false))]
     fn new(
         py: Python<'_>,
         endpoints: Option<Vec<String>>,
@@ -40,6 +47,7 @@ impl ClientSettings {
         consistency: Option<&str>,
         tls: Option<TlsArguments>,
         token: Option<String>,
+        is_first_local: bool,
     ) -> PyResult<ClientSettings> {
         let Options { timeout, consistency } = options(py, timeout, consistency)?;
         let default = ClientConfig::default();
@@ -49,7 +57,7 @@ impl ClientSettings {
             consistency: consistency.unwrap_or(default.consistency),
         };
         let credentials = credentials(tls, token).map_err(|failure| to_py_err(py, failure))?;
-        Ok(ClientSettings { config, credentials })
+        Ok(ClientSettings { config, credentials, is_first_local })
     }
 }
 

@@ -104,7 +104,9 @@ impl<'a> Request<'a> {
     pub fn only_reads(self) -> bool {
         match self {
             Request::Get { .. } => true,
-            Request::Post { path: "/api/txn", json } => serde_json::from_str::<ReadOnlyBlock>(json).is_ok(),
+            Request::Post { path, json } if path.split('?').next() == Some("/api/txn") => {
+                serde_json::from_str::<ReadOnlyBlock>(json).is_ok()
+            }
             Request::Post { .. } | Request::Delete { .. } => false,
         }
     }

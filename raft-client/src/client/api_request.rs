@@ -72,14 +72,23 @@ impl ApiRequest<'_> {
         )
     }
 
+    pub(super) fn is_transaction(&self) -> bool {
+        self.target.starts_with("/api/txn")
+    }
+
+    /// Whether a node serves it without the leader.
+    pub(super) fn is_stale_read(&self) -> bool {
+        self.idempotency.is_none()
+            && self.target.split(['?', '&']).skip(1).any(|it| it == "consistency=stale")
+    }
+
     /// Whether it may use a multiplexed connection. The response must be short too, or the others would wait
-    /// for it. Stale reads must not wait for calls that need a leader.
+    /// for it. Stale gets and queries must not wait for calls that need a leader.
     pub(super) fn may_multiplex(&self) -> bool {
         let is_short = match self.idempotency {
             None => {
-                let is_read =
-                    ["/api/raw/", "/api/query", "/api/txn"].iter().any(|it| self.target.starts_with(it));
-                is_read && !self.target.ends_with("consistency=stale")
+                let is_read = ["/api/raw/", "/api/query"].iter().any(|it| self.target.starts_with(it));
+                self.is_transaction() || (is_read && !self.is_stale_read())
             }
             Some(Idempotency::Sequenced(_)) => true,
             Some(_) => false,

@@ -1,7 +1,7 @@
 //! The endpoints of a client: those that it was given, those that it has learned, and which to try first.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use raft_fork::sync::{Mutex, RwLock};
@@ -10,6 +10,7 @@ use tokio::time::Instant;
 use super::connection::Endpoint;
 use super::discovery::Discovery;
 use super::error::ClientError;
+use super::local_endpoint::LocalEndpoint;
 use crate::client::Token;
 use crate::network::tls::Connector;
 use crate::system::background::Spawner;
@@ -31,6 +32,8 @@ pub(super) struct Endpoints {
     /// The tokens for endpoints that have none of their own.
     tokens: Vec<Token>,
     preferred: AtomicUsize,
+    /// Set if the first endpoint is on this host.
+    pub(super) local: OnceLock<LocalEndpoint>,
     /// Until when the client considers the cluster slow, and hedges later.
     slow_until: Mutex<Option<Instant>>,
     pub(super) discovery: Discovery,
@@ -72,6 +75,7 @@ impl Endpoints {
             connector,
             tokens,
             preferred: AtomicUsize::new(0),
+            local: OnceLock::new(),
             slow_until: Mutex::default(),
             discovery: Discovery::default(),
             background,

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::api_request::ApiRequest;
 use super::classification::{AttemptOutcome, classify_response, is_no_leader, is_outcome, refusal};
@@ -16,6 +16,7 @@ use super::connection::{ApiResponse, Connection, DIAL_TIMEOUT, Endpoint, Transpo
 use super::endpoints::Endpoints;
 use super::error::ClientError;
 use super::liveness::{NodeHealth, with_stall_callback};
+use super::local_endpoint::LocalEndpoint;
 use super::retry_state::{AttemptSlot, Backoff, RetryState};
 use crate::leases::keep_alive::CallOnDrop;
 
@@ -34,11 +35,20 @@ impl Endpoints {
         request: &ApiRequest<'_>,
         retry: &RetryState,
     ) -> Result<CallOutcome, ClientError> {
+        if let Some(local) = self.local.get().filter(|local| local.serves(request)) {
+            let preferred = LocalEndpoint::POSITION;
+            let call = FailoverCall { endpoints: self, preferred, local: Some(local), request, retry };
+            match Box::pin(call.run_locally()).await {
+                // The node may not have reached the revision of a listing that began at the leader.
+                Err(ClientError::Problem { status: 400, .. }) => {}
+                done => return done,
+            }
+        }
         let preferred = self.preferred();
         // Rotate the preferred endpoint if the call ends without a response or is cancelled. Otherwise a
         // caller with a short timeout might never get past an endpoint that hangs.
         let rotate_on_drop = CallOnDrop(Some(move || self.prefer_instead_of(preferred, retry.latest() + 1)));
-        let done = FailoverCall { endpoints: self, preferred, request, retry }.run().await;
+        let done = FailoverCall { endpoints: self, preferred, local: None, request, retry }.run().await;
         if !matches!(done, Err(ClientError::Timeout { .. } | ClientError::Unreachable { .. })) {
             std::mem::forget(rotate_on_drop);
         }
@@ -50,6 +60,8 @@ struct FailoverCall<'a> {
     endpoints: &'a Endpoints,
     /// The endpoint to try first.
     preferred: usize,
+    /// Set if that is the local endpoint. The call then does not affect where calls for the leader go.
+    local: Option<&'a LocalEndpoint>,
     request: &'a ApiRequest<'a>,
     retry: &'a RetryState,
 }
@@ -79,6 +91,20 @@ impl FailoverCall<'_> {
             },
         };
         Box::pin(self.fail_over(position, stalled)).await
+    }
+
+    /// As [`FailoverCall::run`], but hedges without a health check. A healthy node also holds stale reads,
+    /// while an object replays its log.
+    async fn run_locally(&self) -> Result<CallOutcome, ClientError> {
+        let FailoverCall { preferred, retry, .. } = *self;
+        let mut attempt = pin!(self.attempt(retry.begin(preferred)));
+        let limit = (retry.hedge_delay / 2).min(retry.left() / 2);
+        let stalled = match timeout(limit, attempt.as_mut()).await.map(|done| self.settle(preferred, done)) {
+            Ok(Some(done)) => return done,
+            Ok(None) => None,
+            Err(_) => Some(attempt),
+        };
+        self.fail_over(preferred, stalled).await
     }
 
     /// Tries one endpoint after another, beginning after `first`, where an attempt may still be in flight.
@@ -135,7 +161,7 @@ impl FailoverCall<'_> {
                 Some((position, done)) = attempts.next() => {
                     let is_newest = newest == Some(position);
                     if let Some(done) = self.settle(position, done) {
-                        if !is_newest {
+                        if !is_newest && self.local.is_none() {
                             self.endpoints.mark_cluster_slow();
                         }
                         return Some(done);
@@ -152,7 +178,14 @@ impl FailoverCall<'_> {
 
     /// Returns the result of the call if this attempt settles it.
     fn settle(&self, position: usize, attempt: AttemptOutcome) -> Option<Result<CallOutcome, ClientError>> {
-        let FailoverCall { endpoints, preferred, request, retry } = *self;
+        let FailoverCall { endpoints, preferred, local, request, retry } = *self;
+        let has_failed_over = position != preferred % retry.endpoints.len();
+        if let Some(local) = local
+            && has_failed_over
+            && matches!(attempt, AttemptOutcome::Response(_) | AttemptOutcome::Refused(_))
+        {
+            local.record_failure();
+        }
         // A refusal says nothing about other attempts, which may have had an effect.
         let maybe_applied =
             retry.maybe_happened() && (request.is_deduplicated() || request.is_not_retryable());
@@ -162,7 +195,7 @@ impl FailoverCall<'_> {
         };
         match attempt {
             AttemptOutcome::Response(response) => {
-                if position != preferred % retry.endpoints.len() {
+                if has_failed_over && local.is_none() {
                     endpoints.prefer(position);
                 }
                 Some(Ok(CallOutcome::Response(response)))

@@ -27,6 +27,7 @@ mod inspection;
 #[doc(hidden)]
 pub mod json;
 mod liveness;
+mod local_endpoint;
 mod multiplexed;
 mod object_repair;
 mod pool;

@@ -46,6 +46,9 @@ impl Client {
                 CallOutcome::Response(response) => {
                     endpoints.await_first_discovery(retry.deadline).await;
                     endpoints.discover_in_background();
+                    if let Some(local) = endpoints.local.get() {
+                        local.record_write();
+                    }
                     return Ok(response);
                 }
                 CallOutcome::SessionExpired => self.shared.sessions.forget(&sequence),

@@ -114,7 +114,7 @@ impl Node {
     }
 
     /// Refuses a request for the leader if no leader will accept it from this node.
-    pub(super) fn check_can_forward(&self) -> Result<(), RequestError> {
+    pub(crate) fn check_can_forward(&self) -> Result<(), RequestError> {
         match self.unavailable() {
             Some(state @ (Unavailable::Removed | Unavailable::Forked | Unavailable::SeparateCluster)) => {
                 Err(state.error(self))

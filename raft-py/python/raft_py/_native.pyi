@@ -220,6 +220,7 @@ class ClientSettings:
         consistency: str | None,
         tls: Tls | None,
         token: str | None,
+        is_first_local: bool = False,
     ) -> ClientSettings: ...
 
 @final

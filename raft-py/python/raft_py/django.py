@@ -8,18 +8,21 @@ Values are pickled, so whoever can write the cache's keys can run code in the ap
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from functools import partial
 from typing import Any
 
+from django.conf import settings
 from django.contrib.sessions.backends import cache as cache_sessions
 from django.core.cache.backends.base import DEFAULT_TIMEOUT, BaseCache
 from django.core.exceptions import ImproperlyConfigured
 
 from raft_py._adapters import cache_entries, cache_patterns
-from raft_py._adapters.cache import SharedCache, checked_max_bytes
+from raft_py._adapters.cache import SharedCache, checked_flag, checked_max_bytes
+from raft_py._adapters.cache_connection import CacheConnection
 from raft_py._adapters.cache_lock import CacheLock
-from raft_py._adapters.connection import Connection, checked_prefix
+from raft_py._adapters.connection import checked_prefix
 from raft_py._adapters.fail_fast import UNAVAILABLE_ERRORS
 from raft_py._coroutines import Mode, run_blocking
 from raft_py._errors import ConfigError
@@ -36,21 +39,23 @@ def _is_session(key: Any) -> bool:
 
 class RaftCache(BaseCache):
     """The backend. `LOCATION` is a `raft://` URL, the import path of a node or client, or endpoints.
-    `OPTIONS` may have `PREFIX`, `MAX_BYTES` and `IGNORE_EXCEPTIONS`."""
+    `OPTIONS` may have `PREFIX`, `MAX_BYTES`, `LOCAL_READS` and `IGNORE_EXCEPTIONS`."""
 
     def __init__(self, location: object, params: dict[str, Any]) -> None:
         super().__init__(params)
         options = dict(params.get("OPTIONS") or {})
         prefix, max_bytes = options.pop("PREFIX", "django-cache/"), options.pop("MAX_BYTES", None)
         self._ignores_outages = bool(options.pop("IGNORE_EXCEPTIONS", False))
+        local_reads = options.pop("LOCAL_READS", False)
         if options:
             raise ImproperlyConfigured(
-                f"RaftCache has no option {', '.join(options)}: its OPTIONS are PREFIX, MAX_BYTES and "
-                "IGNORE_EXCEPTIONS"
+                f"RaftCache has no option {', '.join(options)}: its OPTIONS are PREFIX, MAX_BYTES, "
+                "LOCAL_READS and IGNORE_EXCEPTIONS"
             )
         try:
             self._location, self._prefix = location, checked_prefix(prefix)
             self._max_bytes = checked_max_bytes("MAX_BYTES", max_bytes)
+            self._local_reads = checked_flag("LOCAL_READS", local_reads)
         except ConfigError as error:
             raise ImproperlyConfigured(str(error)) from None
         # Django's system checks create every backend. Importing the location then would start a node.
@@ -62,7 +67,7 @@ class RaftCache(BaseCache):
         """Returns `fallback` in an outage, if the settings allow that and the call is not required."""
         is_optional = self._ignores_outages and not is_required
         if (cache := self._caches.get((mode, is_optional))) is None:
-            store = Connection(self._location, mode, fails_fast=is_optional)
+            store = CacheConnection(self._location, mode, fails_fast=is_optional)
             cache = self._caches[mode, is_optional] = SharedCache(store, self._prefix, self._max_bytes)
         try:
             return await call(cache)
@@ -78,13 +83,25 @@ class RaftCache(BaseCache):
         seconds = self.default_timeout if timeout is DEFAULT_TIMEOUT else timeout
         return None if seconds is None else float(seconds)
 
+    def _is_local(self, keys: Iterable[Any]) -> bool:
+        """Whether a read may be local. A stale session, also of `cached_db`, could undo a logout."""
+        if not self._local_reads:
+            return False
+        engine = sys.modules.get(settings.SESSION_ENGINE) if settings.configured else None
+        custom = getattr(getattr(engine, "SessionStore", None), "cache_key_prefix", None)
+        prefixes = (cache_sessions.KEY_PREFIX, *([custom] if isinstance(custom, str) else []))
+        return not any(str(key).startswith(prefixes) for key in keys)
+
     async def _get(self, mode: Mode, key: Any, default: Any, version: int | None) -> Any:
-        name = self._name(key, version)
-        return await self._call(mode, lambda cache: cache.get(name, default), default, _is_session(key))
+        name, local = self._name(key, version), self._is_local([key])
+        return await self._call(
+            mode, lambda cache: cache.get(name, default, local=local), default, _is_session(key)
+        )
 
     async def _get_many(self, mode: Mode, keys: Iterable[Any], version: int | None) -> dict[Any, Any]:
         by_name = {self._name(key, version): key for key in keys}
-        found = await self._call(mode, lambda cache: cache.get_many(list(by_name)), {}, False)
+        local = self._is_local(by_name.values())
+        found = await self._call(mode, lambda cache: cache.get_many(list(by_name), local=local), {}, False)
         return {by_name[name]: value for name, value in found.items()}
 
     async def _set(self, mode: Mode, key: Any, value: Any, timeout: Any, version: int | None) -> None:
@@ -231,7 +248,7 @@ class RaftCache(BaseCache):
         thread_local: bool = True,
     ) -> CacheLock:
         """Returns a lock, as in django-redis. `IGNORE_EXCEPTIONS` does not apply to it."""
-        store, name = Connection(self._location, Mode.BLOCKING), self._name(key, version)
+        store, name = CacheConnection(self._location, Mode.BLOCKING), self._name(key, version)
         stored_at = cache_entries.key_of(self._prefix, name)
         return CacheLock(store, stored_at, name, timeout, sleep, blocking, blocking_timeout, thread_local)
 

@@ -14,8 +14,11 @@ from functools import cached_property
 from typing import Any
 from urllib.parse import quote
 
-from raft_py._adapters.cache import SharedCache, checked_max_bytes
-from raft_py._adapters.connection import Connection, checked_prefix
+from flask import current_app
+
+from raft_py._adapters.cache import SharedCache, checked_flag, checked_max_bytes
+from raft_py._adapters.cache_connection import CacheConnection
+from raft_py._adapters.connection import checked_prefix
 from raft_py._coroutines import Mode, run_blocking
 from raft_py._errors import ConfigError
 
@@ -43,17 +46,19 @@ class RaftCache(BaseCache):
         prefix: str = "flask-cache/",
         max_bytes: int | None = None,
         must_fit: bool = True,
+        local_reads: bool = False,
         **others: object,
     ) -> None:
         others.pop("ignore_delete_many_errors", None)  # No deletion fails for only some of its keys.
         if others:
             raise ConfigError(
                 f"RaftCache has no option {', '.join(others)}: its options are default_timeout, key_prefix, "
-                "prefix, max_bytes and must_fit"
+                "prefix, max_bytes, must_fit and local_reads"
             )
         super().__init__(default_timeout)
         self._location, self._prefix, self.key_prefix = location, checked_prefix(prefix), key_prefix or ""
         self._max_bytes, self._must_fit = checked_max_bytes("max_bytes", max_bytes), must_fit
+        self._local_reads = checked_flag("local_reads", local_reads)
 
     @classmethod
     def factory(
@@ -65,8 +70,8 @@ class RaftCache(BaseCache):
 
     # The module that creates the cache may be the one that has the node.
     @cached_property
-    def _store(self) -> Connection:
-        return Connection(self._location, Mode.BLOCKING)
+    def _store(self) -> CacheConnection:
+        return CacheConnection(self._location, Mode.BLOCKING)
 
     @property
     def _cache(self) -> SharedCache:
@@ -78,15 +83,22 @@ class RaftCache(BaseCache):
         seconds = timeout.total_seconds() if isinstance(timeout, timedelta) else float(timeout)
         return None if seconds in (0, -1) else seconds  # Both mean never in cachelib's Redis backend.
 
+    def _is_local(self, *keys: Any) -> bool:
+        """Whether a read may be local. A stale session of Flask-Session could undo a logout."""
+        if not self._local_reads:
+            return False
+        prefix = getattr(current_app.session_interface, "key_prefix", None) if current_app else None
+        return prefix is None or not any(str(key).startswith(prefix) for key in keys)
+
     def get(self, key: Any) -> Any:
-        return run_blocking(self._cache.get(str(key)))
+        return run_blocking(self._cache.get(str(key), local=self._is_local(key)))
 
     def get_many(self, *keys: Any) -> list[Any]:
-        found = run_blocking(self._cache.get_many([str(key) for key in keys]))
+        found = run_blocking(self._cache.get_many([str(key) for key in keys], local=self._is_local(*keys)))
         return [found.get(str(key)) for key in keys]
 
     def has(self, key: Any) -> bool:
-        return run_blocking(self._cache.has(str(key)))
+        return run_blocking(self._cache.has(str(key), local=self._is_local(key)))
 
     def set(self, key: Any, value: Any, timeout: Any = None) -> bool:
         if not self._must_fit:

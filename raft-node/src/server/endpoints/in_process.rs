@@ -40,10 +40,13 @@ impl<'a> InProcessRequest<'a> {
         if !is_local(route) {
             return Err(wrong(format!("{method} {path} is not offered as a request: {}", instead_of(route))));
         }
-        // The options of the call have these.
-        let in_call = [Param::Consistency, Param::TimeoutMs, Param::LongTimeoutMs];
-        let known: Vec<Param> =
-            route.params.iter().copied().filter(|param| !in_call.contains(param)).collect();
+        // The options of the call have these. Their consistency does not apply to a transaction.
+        let may_write = route.is(RouteFlag::Numbered);
+        let is_in_call = |param| {
+            matches!(param, Param::TimeoutMs | Param::LongTimeoutMs)
+                || (!may_write && param == Param::Consistency)
+        };
+        let known: Vec<Param> = route.params.iter().copied().filter(|param| !is_in_call(*param)).collect();
         let query = Query::parse(Some(query), &known).map_err(|problem| wrong(problem.detail))?;
         Ok(InProcessRequest { route, named, query, body: Bytes::copy_from_slice(json.as_bytes()) })
     }
@@ -60,6 +63,7 @@ impl<'a> InProcessRequest<'a> {
         timeout: Option<Duration>,
         session: Option<SessionStep>,
     ) -> JsonResult {
+        let consistency = if self.is_numbered() { self.query.consistency } else { consistency };
         let query = Query { consistency, timeout, ..self.query.clone() };
         let request = JsonRequest { node, named: self.named, query, body: self.body.clone(), session };
         if let RouteHandler::Json(handler) = self.route.run {

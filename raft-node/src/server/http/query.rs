@@ -30,6 +30,8 @@ pub(crate) enum Param {
     /// As `After`, but a lease.
     AfterLease,
     Values,
+    /// How many bytes of each binary value a listing returns.
+    Truncate,
     BytesAs,
     Force,
     /// A key that is not text, in base64.
@@ -71,6 +73,7 @@ impl Param {
             Param::After | Param::AfterLease => "after",
             Param::AfterBase64 => "after_base64",
             Param::Values => "values",
+            Param::Truncate => "truncate",
             Param::BytesAs => "bytes",
             Param::Force => "force",
             Param::KeyBase64 => "key_base64",
@@ -100,6 +103,7 @@ pub(crate) const KEYS: &[Param] = &[
     Param::Limit,
     Param::Order,
     Param::Values,
+    Param::Truncate,
     Param::Count,
     Param::Revision,
     Param::Consistency,
@@ -131,6 +135,7 @@ pub(crate) struct Query {
     pub(crate) after_lease: u64,
     /// `values=false`.
     pub(crate) keys_only: bool,
+    pub(crate) truncate: Option<u32>,
     pub(crate) bytes_as: BytesAs,
     pub(crate) force: bool,
     pub(crate) key_base64: Option<String>,
@@ -183,10 +188,10 @@ impl Query {
             }
             Param::TimeoutMs => self.timeout = Some(timeout(param, &value, MAX_TIMEOUT_MS)?),
             Param::LongTimeoutMs => self.timeout = Some(timeout(param, &value, MAX_LONG_TIMEOUT_MS)?),
-            Param::Limit => {
+            Param::Limit | Param::Truncate => {
                 let limit = number(&value).and_then(|n| u32::try_from(n).ok()).filter(|n| *n > 0);
-                self.limit =
-                    Some(limit.ok_or_else(|| bad(param, &value, "a whole number from 1 to 4294967295"))?);
+                let slot = if param == Param::Limit { &mut self.limit } else { &mut self.truncate };
+                *slot = Some(limit.ok_or_else(|| bad(param, &value, "a whole number from 1 to 4294967295"))?);
             }
             Param::Prefix => self.prefix = value.into_owned(),
             Param::After => self.after = Some(value.into_owned()),

@@ -10,7 +10,9 @@ mod response;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use raft_core::kv::{Keys, Listing, ListingContent, Operation, OperationResult, Transaction};
+use raft_core::kv::{
+    Answer, Keys, Listing, ListingContent, Operation, OperationResult, Reply, Request, Transaction, Value,
+};
 
 use crate::api::error::RequestError;
 use crate::node::{Node, ReadOptions, WatchRequest, WriteOptions};
@@ -27,6 +29,26 @@ pub(crate) async fn transact(
 ) -> Result<Vec<u8>, RequestError> {
     let (result, revision) = node.transact_parsed(request::transaction(body)?, options).await?;
     Ok(response::transacted(&result, revision))
+}
+
+/// `POST /api/txn?consistency=stale`.
+pub(crate) async fn read_stale(
+    node: &Node,
+    body: &Bytes,
+    options: ReadOptions,
+) -> Result<Vec<u8>, RequestError> {
+    let request = Request::Transact(request::transaction(body)?);
+    if !request.is_read() {
+        return Err(wrong("a transaction that writes cannot be stale: remove consistency=stale"));
+    }
+    // Clients compare the revision with the leader's, so it must not be that of a separate cluster.
+    node.check_can_forward()?;
+    let found = node.execute(&request, options, WriteOptions::default()).await?;
+    match found.reply {
+        Reply::Answer(Answer::Transacted(result)) => Ok(response::transacted(&result, found.revision)),
+        Reply::Answer(Answer::Refused(refusal)) => Err(RequestError::Refused(refusal)),
+        _ => Err(wrong("the transaction has an invalid key or block")),
+    }
 }
 
 /// Runs one operation if its conditions hold. Otherwise the error has the key as it is.
@@ -90,8 +112,21 @@ pub(crate) fn selected(query: &Query) -> Result<Keys, RequestError> {
 
 /// `GET /api/keys`.
 pub(crate) async fn range(node: &Node, query: &Query, options: ReadOptions) -> Result<Vec<u8>, RequestError> {
-    let (page, revision) = node.range(listing(query)?, query.revision, options).await?;
-    Ok(response::range(&page, revision))
+    let (mut page, revision) = node.range(listing(query)?, query.revision, options).await?;
+    let sizes = query.truncate.map(|max| {
+        let values = page.items.iter_mut().filter_map(|item| item.value.as_mut());
+        values.map(|value| truncate(value, max as usize)).collect()
+    });
+    Ok(response::range(&page, sizes, revision))
+}
+
+/// Truncates a value if it is binary. Returns its previous size.
+fn truncate(value: &mut Value, max: usize) -> usize {
+    let size = value.len();
+    if let Value::Bytes(data) = value {
+        data.truncate(max);
+    }
+    size
 }
 
 /// Reads a request that comes without HTTP: `/api/watch`, with its query parameters.

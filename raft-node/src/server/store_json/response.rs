@@ -136,9 +136,12 @@ pub(super) fn write(keys: &Keys, result: &OperationResult, revision: LogIndex) -
 }
 
 /// The response to a listing. `after` continues it, or `after_base64` if the last key is not text.
-pub(super) fn range(page: &Page, revision: LogIndex) -> Vec<u8> {
+pub(super) fn range(page: &Page, sizes: Option<Vec<usize>>, revision: LogIndex) -> Vec<u8> {
     let mut out = Document::new();
     out.page(page);
+    if let Some(sizes) = sizes {
+        out.field("sizes", sizes);
+    }
     if let Some(last) = page.items.last().filter(|_| page.more) {
         push_key_as(out.next(), "after", &last.key);
     }
@@ -193,6 +196,6 @@ mod tests {
             r#"{"key_base64":"/w==","value":1,"revision":2,"created":1,"version":2,"lease":5}],"#,
             r#""count":2,"more":true,"after_base64":"/w==","revision":7}"#
         );
-        assert_eq!(String::from_utf8(range(&page, LogIndex(7))).unwrap(), expected);
+        assert_eq!(String::from_utf8(range(&page, None, LogIndex(7))).unwrap(), expected);
     }
 }

@@ -9,9 +9,9 @@ from itertools import chain
 from typing import Any
 
 from raft_py._adapters import cache_entries, cache_patterns
+from raft_py._adapters.cache_connection import CacheConnection
 from raft_py._adapters.cache_entries import NUMBER_SUFFIX, Entry, Expiry, content_of, decode, encode, live
 from raft_py._adapters.cache_shards import Shard, make_space_in
-from raft_py._adapters.connection import Connection
 from raft_py._errors import ConfigError, ConflictError, TooLargeError
 from raft_py._kv.requests import Condition, Key, Operation, first_match
 from raft_py._log import warn_visibly
@@ -33,17 +33,28 @@ def checked_max_bytes(option: str, max_bytes: object) -> int | None:
     raise ConfigError(f"{option} is {max_bytes!r}: it must be a positive integer, or None")
 
 
-class SharedCache:
-    """A timeout is in seconds, or None for never. One that is not positive expires the entry at once."""
+def checked_flag(option: str, flag: object) -> bool:
+    """Checks an option that is on or off."""
+    if isinstance(flag, bool):
+        return flag
+    raise ConfigError(f"{option} is {flag!r}: it must be True or False")
 
-    def __init__(self, store: Connection, prefix: str, max_bytes: int | None = None) -> None:
+
+class SharedCache:
+    """A timeout is in seconds, or None for never. One that is not positive expires the entry at once.
+    Reads are linearizable unless they are `local`."""
+
+    def __init__(self, store: CacheConnection, prefix: str, max_bytes: int | None = None) -> None:
         self._store, self._prefix, self._max_bytes = store, prefix, max_bytes
 
     def _key(self, name: str) -> str:
         return cache_entries.key_of(self._prefix, name)
 
-    async def get(self, name: str, default: Any = None) -> Any:
+    async def get(self, name: str, default: Any = None, *, local: bool = False) -> Any:
         """Returns the value of an entry, or `default`."""
+        # A transaction is slower than the read below, but it renews the watermark for local reads.
+        if local or self._store.has_local_readers:
+            return (await self.get_many([name], local=local)).get(name, default)
         key = self._key(name)
         item = await self._store.item(key, consistency="linearizable")
         if item is None or not cache_entries.is_live(item.value):
@@ -53,37 +64,40 @@ class SharedCache:
             (content,) = await self._read([key])
         return default if content is None else decode(content)
 
-    async def has(self, name: str) -> bool:
+    async def has(self, name: str, *, local: bool = False) -> bool:
         """Whether an entry exists."""
-        return bool(await self._store.txn([live(self._key(name))], []))
+        read = self._store.read_locally if local else self._store.txn
+        return bool(await read([live(self._key(name))], []))
 
-    async def get_many(self, names: Sequence[str]) -> dict[str, Any]:
+    async def get_many(self, names: Sequence[str], *, local: bool = False) -> dict[str, Any]:
         """Returns the values of those entries that exist."""
-        contents = zip(names, await self._read([self._key(name) for name in names]))
+        contents = zip(names, await self._read([self._key(name) for name in names], local))
         return {name: decode(content) for name, content in contents if content is not None}
 
-    async def _read(self, keys: Sequence[str]) -> list[bytes | int | None]:
-        found = await self._read_keys(keys)
+    async def _read(self, keys: Sequence[str], local: bool = False) -> list[bytes | int | None]:
+        found = await self._read_keys(keys, local)
         # Deadlines are checked last, because a request can wait for the end of an outage.
         values = [item and item.value for item in found]
         return [content_of(stored, number) for number, stored in zip(values[::2], values[1::2])]
 
-    async def _read_keys(self, keys: Sequence[str]) -> list[Any]:
+    async def _read_keys(self, keys: Sequence[str], local: bool = False) -> list[Any]:
         """Reads both keys of each entry. The number comes first, because the other key's value may use up
         the response's limit."""
         reads = [[Key(key + NUMBER_SUFFIX).get(), Key(key).get()] for key in keys]
-        return await self._transact(reads, _ENTRIES_PER_READ)
+        return await self._transact(reads, _ENTRIES_PER_READ, local)
 
-    async def _transact(self, steps: Sequence[list[Operation]], limit: int) -> list[Any]:
+    async def _transact(self, steps: Sequence[list[Operation]], limit: int, local: bool = False) -> list[Any]:
         """Runs at most `limit` steps per transaction, or fewer if they are too large. Returns all results."""
         if len(steps) <= limit:
+            run = self._store.read_locally if local else self._store.txn
             try:
-                return (await self._store.txn([], chain.from_iterable(steps))).results if steps else []
+                return (await run([], chain.from_iterable(steps))).results if steps else []
             except TooLargeError:
                 if len(steps) == 1:
                     raise
         middle = len(steps) // 2
-        return await self._transact(steps[:middle], limit) + await self._transact(steps[middle:], limit)
+        first = await self._transact(steps[:middle], limit, local)
+        return first + await self._transact(steps[middle:], limit, local)
 
     async def set_or_raise(self, name: str, value: Any, timeout: float | None) -> None:
         """Sets an entry.

@@ -22,8 +22,8 @@ from raft_py._kv.requests import MAX_TTL, Condition, Key, Operation
 
 HASHES = 1 << 16
 NUMBER_SUFFIX = "#number"
-_DEADLINE_BYTES = 8
-_NEVER = b"\xff" * _DEADLINE_BYTES
+DEADLINE_BYTES = 8
+_NEVER = b"\xff" * DEADLINE_BYTES
 LOCK_DEADLINE = _NEVER[:-1] + b"\xfe"
 """Marks a lock, which is never evicted. Only its TTL ends it, so the hosts' clocks do not matter."""
 _HASH_AND_NAME = re.compile(r"[0-9a-f]{4}/([^#]*)")
@@ -49,7 +49,7 @@ class Expiry(NamedTuple):
     @classmethod
     def of(cls, stored: bytes) -> Expiry:
         """Returns that of a stored entry."""
-        deadline = stored[:_DEADLINE_BYTES]
+        deadline = stored[:DEADLINE_BYTES]
         seconds = int.from_bytes(deadline, "big") / 1e6 - time.time()
         return cls(deadline, None if seconds >= MAX_TTL else seconds)
 
@@ -70,7 +70,7 @@ class Entry(NamedTuple):
         """What it counts towards the cache's size limit."""
         if isinstance(self.content, int):
             return size_of(self.key, self.expiry.deadline) + size_of(self.key + NUMBER_SUFFIX, self.content)
-        return size_of(self.key, self.content) + _DEADLINE_BYTES
+        return size_of(self.key, self.content) + DEADLINE_BYTES
 
     def operations(self) -> list[Operation]:
         """Returns the operations that write it."""
@@ -129,12 +129,12 @@ def content_of(stored: object, number: object) -> bytes | int | None:
     """Returns the content of an entry from the values of its two keys. None if it has expired."""
     if not isinstance(stored, bytes) or not is_live(stored):
         return None
-    return stored[_DEADLINE_BYTES:] or (number if isinstance(number, int) else None)
+    return stored[DEADLINE_BYTES:] or (number if isinstance(number, int) else None)
 
 
 def with_deadline(stored: bytes, expiry: Expiry) -> bytes:
     """Replaces the deadline in the value of an entry's first key."""
-    return expiry.deadline + stored[_DEADLINE_BYTES:]
+    return expiry.deadline + stored[DEADLINE_BYTES:]
 
 
 def is_live(stored: object) -> bool:
@@ -163,4 +163,4 @@ def _last_expired() -> bytes:
 
 
 def _timestamp(seconds: float) -> bytes:
-    return math.floor(seconds * 1e6).to_bytes(_DEADLINE_BYTES, "big")
+    return math.floor(seconds * 1e6).to_bytes(DEADLINE_BYTES, "big")

@@ -13,11 +13,11 @@ from collections.abc import Mapping
 from typing import NamedTuple
 
 from raft_py._adapters import cache_entries
-from raft_py._adapters.cache_entries import HASHES, NUMBER_SUFFIX
+from raft_py._adapters.cache_entries import DEADLINE_BYTES, HASHES, NUMBER_SUFFIX
 from raft_py._adapters.connection import Connection
-from raft_py._errors import RETRY_DELAY, TooLargeError
+from raft_py._errors import RETRY_DELAY, BadRequestError, TooLargeError
 from raft_py._kv import composite_requests
-from raft_py._kv.requests import Condition, Key, Operation, first_match
+from raft_py._kv.requests import Condition, Key, Operation, Page, first_match
 
 # A shard's budget is at least this, unless the whole cache is smaller. It holds the default longest value.
 _MIN_BUDGET = 2 << 20
@@ -112,16 +112,28 @@ class Shard(NamedTuple):
         end = Key(self._eviction_marker).delete()
         await store.txn([is_first], [correction, measured.set(True), end], [end])
 
-    async def _measure(self, store: Connection) -> list[_Usage]:
+    async def _list(self, store: Connection, after: str | None) -> tuple[Page, list[int]]:
+        """Returns a page of keys with only their deadlines, and how many bytes each value omits."""
         start, end = cache_entries.range_of(self.prefix, self.first, self.last)
+        listing = composite_requests.range_page(start, end, after)
+        try:
+            page, sizes = await store.send(composite_requests.truncated(listing, DEADLINE_BYTES))
+        except BadRequestError:  # Nodes before 0.8.0 send whole values.
+            page = await store.send(listing)
+            return page, [0] * len(page.items)
+        values = (item.value for item in page.items)
+        return page, [size - len(it) if isinstance(it, bytes) else 0 for it, size in zip(values, sizes)]
+
+    async def _measure(self, store: Connection) -> list[_Usage]:
         entries: dict[str, _Usage] = {}
         after = None
         while True:
-            page = await store.send(composite_requests.range_page(start, end, after))
-            for item in page.items:
+            page, omitted = await self._list(store, after)
+            for item, rest in zip(page.items, omitted):
                 if cache_entries.is_lock(item.value):
                     continue
-                key, size = item.key.removesuffix(NUMBER_SUFFIX), cache_entries.size_of(item.key, item.value)
+                key = item.key.removesuffix(NUMBER_SUFFIX)
+                size = cache_entries.size_of(item.key, item.value) + rest
                 if key == item.key:
                     is_live = cache_entries.is_live(item.value)
                     entries[key] = _Usage(is_live, item.revision, key, item.revision, size)

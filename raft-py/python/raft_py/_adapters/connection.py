@@ -8,7 +8,6 @@ import re
 from typing import Any, TypeVar
 from urllib.parse import quote, unquote
 
-from raft_py._adapters.fail_fast import FailFastBackend
 from raft_py._coroutines import Mode
 from raft_py._errors import BadRequestError, ConfigError, TooLargeError
 from raft_py._kv import composite_requests, requests
@@ -38,9 +37,8 @@ class Connection(Calls):
 
     __slots__ = ("_backend", "_mode")
 
-    def __init__(self, location: object, mode: Mode, *, fails_fast: bool = False) -> None:
-        backend = _backend_at(location)
-        self._backend, self._mode = FailFastBackend(backend) if fails_fast else backend, mode
+    def __init__(self, location: object, mode: Mode) -> None:
+        self._backend, self._mode = _backend_at(location), mode
 
     async def sleep(self, seconds: float) -> None:
         """Waits."""

@@ -43,6 +43,12 @@ def range_page(start: str, end: str, after: str | None, *, values: bool = True) 
     return Request("GET", f"/api/keys?{urlencode(query)}", "", read_page)
 
 
+def truncated(listing: Request[Page], length: int) -> Request[tuple[Page, list[int]]]:
+    """Lists only the first bytes of binary values, and the full size of each value."""
+    path = f"{listing.path}&truncate={length}"
+    return Request("GET", path, "", lambda response: (read_page(response), response["sizes"]))
+
+
 def range_is_empty(start: str, end: str) -> Condition:
     """Holds if there is no key from `start` up to but not including `end`."""
     return Condition(json.dumps({"from": start, "to": end, "absent": True}))

@@ -65,13 +65,14 @@ class NodeBackend(Backend):
         """Whether only the parent of this process can use it."""
         return False
 
-    def connect(self, members: list[str]) -> ClientBackend:
-        """Returns a client of these addresses, with this node's credentials."""
+    def connect(self, members: list[str], *, is_first_local: bool = False) -> ClientBackend:
+        """Returns a client of these addresses, with this node's credentials. With `is_first_local`, its stale
+        reads begin at the first one."""
         tls, token_file = self.config.tls, self.config.token_file
         tls = None if tls is None or tls.mode == "off" else tls
         endpoints = [f"{'https' if tls else 'http'}://{address}" for address in dict.fromkeys(members)]
         token = None if token_file is None else _root_token(Path(token_file))
-        settings = _native.ClientSettings(endpoints, self.timeout, None, tls, token)
+        settings = _native.ClientSettings(endpoints, self.timeout, None, tls, token, is_first_local)
         return ClientBackend(settings, self.timeout, self.protocols)
 
     async def exception_details(self, mode: Mode, query: bytes, on: str | None, timeout: float | None) -> Any:

@@ -64,7 +64,8 @@ class ProxyNode(NodeBackend):
     def start(self, _timeout: float | None) -> None:
         if self.clients is None:
             own = self._own_address()
-            self.clients = self.connect([own, *self.config.addresses]), self.connect([own])
+            members = self.connect([own, *self.config.addresses], is_first_local=True)
+            self.clients = members, self.connect([own])
             bind(self.clients[0], self.protocols, self._machines)
 
     def _own_address(self) -> str:

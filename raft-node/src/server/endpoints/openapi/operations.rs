@@ -234,6 +234,10 @@ fn query_parameter(param: Param, is_required: bool) -> Parameter {
         ),
         Param::AfterLease => ("Only leases after this one.", whole_number(0, u64::MAX)),
         Param::Values => ("`false` returns only keys, in `keys`.", switch()),
+        Param::Truncate => (
+            "Truncates binary values to this many bytes, and adds `sizes`.",
+            whole_number(1, u64::from(u32::MAX)),
+        ),
         Param::Force => (
             "`true` removes the member even if a majority of the remaining voters cannot be reached.",
             switch(),

@@ -187,6 +187,9 @@ pub(crate) struct Keys {
     /// In place of `after`, if the last key is not text.
     #[schema(nullable = false)]
     after_base64: Option<String>,
+    /// With `truncate`, the full size of each value in bytes.
+    #[schema(nullable = false)]
+    sizes: Option<Vec<u64>>,
     /// The revision that the page shows.
     revision: u64,
 }

@@ -1,0 +1,53 @@
+//! Decides which requests begin at the node on the client's own host, instead of the leader.
+
+use std::time::Duration;
+
+use raft_fork::sync::Mutex;
+use tokio::time::Instant;
+
+use super::Client;
+use super::api_request::ApiRequest;
+
+/// How long requests bypass the node after it has failed to serve one.
+const BYPASS_AFTER_FAILURE: Duration = Duration::from_secs(2);
+/// The same after a write. A follower learns of a commit just after the client does, so a stale read would
+/// usually miss the write before it. Programs for 0.7.0 do not expect that: their reads went to the leader.
+const BYPASS_AFTER_WRITE: Duration = Duration::from_millis(10);
+
+/// What the client knows about the node on its own host.
+#[derive(Debug, Default)]
+pub(super) struct LocalEndpoint {
+    last_failure: Mutex<Option<Instant>>,
+    last_write: Mutex<Option<Instant>>,
+}
+
+impl LocalEndpoint {
+    /// Its position among the endpoints.
+    pub(super) const POSITION: usize = 0;
+
+    /// Whether a request begins there.
+    pub(super) fn serves(&self, request: &ApiRequest<'_>) -> bool {
+        let is_within =
+            |last: &Mutex<Option<Instant>>, time| last.lock().is_some_and(|at| at.elapsed() < time);
+        request.is_stale_read()
+            && !is_within(&self.last_failure, BYPASS_AFTER_FAILURE)
+            // 0.7.0 has no stale transactions.
+            && (request.is_transaction() || !is_within(&self.last_write, BYPASS_AFTER_WRITE))
+    }
+
+    pub(super) fn record_failure(&self) {
+        *self.last_failure.lock() = Some(Instant::now());
+    }
+
+    pub(super) fn record_write(&self) {
+        *self.last_write.lock() = Some(Instant::now());
+    }
+}
+
+impl Client {
+    /// Declares that the first endpoint is on this host, so that stale reads begin there.
+    #[doc(hidden)]
+    pub fn mark_first_endpoint_local(&self) {
+        self.shared.endpoints.local.get_or_init(LocalEndpoint::default);
+    }
+}
