@@ -318,11 +318,11 @@ def test_it_is_used_by_keyboard_alone(empty_cluster: Cluster, open_dashboard: Op
     dashboard.page.wait_for_selector("#rows > li")
     keyboard = dashboard.page.keyboard
     visited: list[str] = []
-    for _ in range(12):
+    for _ in range(13):
         keyboard.press("Tab")
         visited.append(dashboard.find(":focus").evaluate("e => e.id || e.ariaLabel || e.value || e.text"))
-    assert visited[:5] == ["Overview", "Keys", "Leases", "Members", "History"]
-    assert visited[5:] == ["manage", "theme", "new-key", "prefix", "list", "Edit first", "Delete first"]
+    assert visited[:6] == ["Overview", "Keys", "Queues", "Leases", "Members", "History"]
+    assert visited[6:] == ["manage", "theme", "new-key", "prefix", "list", "Edit first", "Delete first"]
     dashboard.find("#new-key").press("Enter")
     for name in ("key", "text", "value", "ttl", "as-bytes", "do-get", "do-set", "do-delete", "new-key"):
         assert dashboard.find(":focus").evaluate("e => e.id || e.value") == name

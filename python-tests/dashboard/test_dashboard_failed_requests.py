@@ -26,6 +26,8 @@ VIEWS = {
     "keys?view=tree&prefix=a": ([], "#largest", "app/ 1 key · 14 bytes"),
     "keys?contains=name": ([], "#rows", "app/name"),
     "keys?key=app/name": (["/api/raw"], "#outcome", "is a string"),
+    "queues": (["/api/queues"], "#no-queues", "No queues"),
+    "queues?queue=mail&state=waiting": (["/api/queues/jobs"], "#no-jobs", "no such jobs"),
     "leases": (["/api/dashboard/leases"], "#no-leases", "There are no leases"),
 }
 

@@ -1,4 +1,4 @@
-"""`Queue.claim`: redelivery, attempts and poison jobs, through failures of consumers and nodes."""
+"""`Queue.claim`: redelivery, attempts and failed jobs, through failures of consumers and nodes."""
 
 import asyncio
 import contextlib
@@ -63,7 +63,7 @@ def test_claimed_jobs_are_hidden_and_keep_their_position(node: RaftNode) -> None
 
 
 @pytest.mark.parametrize("limit", [1, 3])
-def test_a_poison_job_moves_to_the_failed_jobs(
+def test_a_job_fails_after_its_last_attempt(
     node: RaftNode, limit: int, caplog: pytest.LogCaptureFixture
 ) -> None:
     queue = filled(node, 0, 1, max_attempts=limit)
@@ -94,6 +94,38 @@ def test_the_error_of_a_failed_job_ends_with_it(node: RaftNode) -> None:
     node.delete(caught.key)
     assert queue.failed() == [released]
     assert node.keys() == [released.key, "jobs/last"]
+
+
+def test_one_failed_job_is_retried_or_discarded(node: RaftNode) -> None:
+    queue = filled(node, ["ann"], b"\xff", max_attempts=1)
+    for _ in range(2):
+        with pytest.raises(KeyError), queue.claim():
+            raise KeyError
+    first, second = queue.failed()
+    first.value.clear()
+    with ThreadPoolExecutor() as pool:
+        assert sum(pool.map(queue.retry_failed, [first] * 4)) == 1
+    assert queue.failed() == [second]
+    queue.claim().release()
+    assert (queue.retry_failed(first), queue.discard_failed(first)) == (0, False), "it has failed again"
+    again = queue.failed()[0]
+    assert (again.value, asyncio.run(AsyncQueue(node, "jobs").discard_failed(again))) == (["ann"], True)
+    with pytest.raises(BadRequestError, match="not a failed job of the queue other"):
+        Queue(node, "other").discard_failed(second)
+    with pytest.raises(TypeError, match="results of failed"):
+        queue.retry_failed(second.key)
+    assert asyncio.run(AsyncQueue(node, "jobs").retry_failed(second)) == 1
+    assert (queue.get(), node.keys()) == (b"\xff", ["jobs/last"])
+
+
+@pytest.mark.full
+def test_a_retry_overwrites_no_job_with_the_same_id(node: RaftNode) -> None:
+    queue = filled(node, "old", max_attempts=1)
+    queue.claim().release()
+    node.delete("jobs/last")
+    queue.put("new")
+    assert (queue.retry_failed(), queue.get(0)) == (0, "new")
+    assert (queue.retry_failed(), queue.get(0)) == (1, "old")
 
 
 def test_a_release_chooses_its_delay(node: RaftNode) -> None:

@@ -308,17 +308,17 @@ def test_the_oldest_free_job_is_found_among_delayed_and_deleted_ones(node: RaftN
     assert queue.counts() == QueueCounts(len(free), 0, len(delayed), 0)
 
 
-@pytest.mark.parametrize("deleted", [1, 2, 150])
+@pytest.mark.parametrize(("count", "deleted"), [(400, 1), (400, 2), (400, 150), (3000, 1)])
 @pytest.mark.full
-def test_the_claim_of_a_deleted_item_hides_no_job(node: RaftNode, deleted: int) -> None:
-    put_delayed(node, 400)
+def test_the_claim_of_a_deleted_item_hides_no_job(node: RaftNode, count: int, deleted: int) -> None:
+    put_delayed(node, count)
     node.txn([], [Key(f"jobs/items/{n:020}").delete() for n in range(200, 200 + deleted)])
     node.delete(f"jobs/claims/{199:020}")
     queue = Queue(node, "jobs")
     assert take(queue, 60) == 199
     with pytest.raises(QueueEmptyError):
         queue.claim(0)
-    assert queue.counts() == QueueCounts(0, 0, 399 - deleted, 0)
+    assert queue.counts() == QueueCounts(0, 0, count - 1 - deleted, 0)
 
 
 @pytest.mark.full

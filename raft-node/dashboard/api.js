@@ -124,13 +124,29 @@ export class Api {
     return this.#read(`api/inspect?${query}`, { method: "POST", headers, body: JSON.stringify(selection), signal, only: this.#feed.pages.get(node) });
   }
 
+  /**
+   * @param {"" | "/jobs"} path
+   * @param {Record<string, string>} query
+   * @param {AbortSignal} signal
+   * @returns {Promise<object>} The queues, or a page of jobs.
+   */
+  queues(path, query, signal) {
+    return this.#read(`api/queues${path}?${new URLSearchParams({ ...query, timeout_ms: String(NODE_MS) })}`, { signal }, SEARCH_MS);
+  }
+
+  /** Retries or discards a failed job, if it still has the revision in `action`. */
+  resolveFailedJob(action, name) {
+    const headers = { "Content-Type": "application/json", "Idempotency-Key": name };
+    return this.#read(`api/queues/failed?timeout_ms=${NODE_MS}`, { method: "POST", body: JSON.stringify(action), headers });
+  }
+
   /** @returns {Promise<import("./permissions.js").Allowed>} What the token allows. */
   permissions() {
     return this.#read("api/dashboard/permissions", {});
   }
 
-  async #read(path, options) {
-    const answer = await this.#send(path, options);
+  async #read(path, options, patience) {
+    const answer = await this.#send(path, options, patience);
     if (answer.status !== 200) throw new Refused(answer);
     return JSON.parse(answer.text);
   }

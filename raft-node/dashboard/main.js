@@ -18,6 +18,7 @@ import { showObjects } from "./objects.js";
 import { Operations } from "./operations.js";
 import { Permissions } from "./permissions.js";
 import { Scenes } from "./picture/scene.js";
+import { Queues } from "./queues.js";
 import { Summary } from "./summary.js";
 
 /** After this time, the page calls its data old. */
@@ -89,6 +90,7 @@ const changes = new Changes(api, () => contents.refresh());
 const operations = new Operations(changes);
 const contents = new Contents(api, changes, operations, navigation);
 const leases = new Leases(api);
+const queues = new Queues(api);
 const scenes = new Scenes();
 const happened = new Happened();
 const history = new History();
@@ -104,6 +106,7 @@ function openLocation() {
   if (view === "objects") inspector.open(parameters);
   if (view === "keys") contents.open(parameters);
   if (view === "leases") leases.open(parameters.get("after"));
+  if (view === "queues") queues.open(parameters);
   const at = Number(parameters.get("at"));
   if (view === "history") happened.open(at > 0 ? Math.min(at, sentAt) : null);
 }
@@ -126,6 +129,7 @@ function show() {
   if (old) contents.lost();
   else if (!cut && navigation.view === "keys") contents.show(model);
   if (navigation.view === "leases" && document.body.dataset.login !== "true") leases.poll();
+  if (navigation.view === "queues" && document.body.dataset.login !== "true") queues.poll();
 }
 
 /** Shows the source and the age of the data. */

@@ -133,5 +133,5 @@ pub use server::fuzzing;
 pub use {
     log_line::log_line,
     log_targets::{SHORT_TARGETS, VISIBLE_WARNING_SPAN},
-    raft_client::api::rows,
+    raft_client::api::{job_queue, rows},
 };

@@ -20,6 +20,7 @@ mod gil_sharing;
 mod holder;
 mod interpreter_access;
 mod interpreter_exit;
+mod job_queue;
 mod keys;
 mod leases;
 mod logging;
@@ -68,6 +69,7 @@ mod _native {
         holder::{holder_json, names_holder, process_name},
         import_helpers,
         interpreter_access::{after_fork_in_child, after_fork_in_parent, before_fork, end},
+        job_queue::QueueLayout,
         leases::Lease,
         node::Node,
         process::Process,

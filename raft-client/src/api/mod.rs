@@ -3,6 +3,7 @@
 pub mod encoding_check;
 #[doc(hidden)]
 pub mod floats;
+pub mod job_queue;
 pub mod protocol;
 pub mod rows;
 pub mod value;

@@ -20,6 +20,7 @@ __all__ = [
     "Lease",
     "Node",
     "Process",
+    "QueueLayout",
     "References",
     "Results",
     "Settings",
@@ -229,6 +230,19 @@ class Client(Cluster):
     @property
     def endpoints(self) -> list[str]: ...
     def close(self) -> None: ...
+
+@final
+class QueueLayout:
+    ITEMS: str
+    CLAIMS: str
+    ATTEMPTS: str
+    FAILED: str
+    ERRORS: str
+    LAST: str
+    DELAYED: str
+    ID_DIGITS: int
+    @staticmethod
+    def resolve_failed_job(queue: str, job: str, revision: int, retry_value: str | None) -> str: ...
 
 @final
 class Results:

@@ -11,7 +11,7 @@ use raft_node::store::{self, Keys, Op, OperationResult, Request, Store};
 use super::args::{CoordinationCommand, OutputFormat, RequestOptions};
 use super::stdio::{fail_with_json, print, read_document};
 use super::value_type::ValueType;
-use super::{format, leases, lock, watch};
+use super::{format, leases, lock, queues, watch};
 use crate::failure::Failure;
 use crate::path_expansion;
 
@@ -24,6 +24,7 @@ pub(super) async fn execute(
     let store = &client.store();
     match command {
         CoordinationCommand::Incr { key, by } => increment(store, &key, by, options.output()).await,
+        CoordinationCommand::Queue { command } => queues::execute(store, command, options.output()).await,
         CoordinationCommand::Txn { file, fail } => transact(store, &file, fail).await,
         CoordinationCommand::Lease { command } => leases::execute(store, command, options.output).await,
         CoordinationCommand::Lock { name, hold } => {

@@ -17,6 +17,7 @@ mod job;
 mod leases;
 mod lock;
 mod members;
+mod queues;
 mod read;
 mod recording;
 mod selection;

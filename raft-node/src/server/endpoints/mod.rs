@@ -25,6 +25,7 @@ mod metrics;
 mod metrics_format;
 mod metrics_listener;
 mod openapi;
+mod queues;
 pub(crate) mod raft_rpc;
 mod request_metrics;
 mod route;

@@ -58,6 +58,19 @@ pub(crate) enum Param {
     Contains,
     /// Whether keys are grouped by `/`.
     Folders,
+    /// As `Key`, but the name of a job queue.
+    Queue,
+    JobState,
+}
+
+/// The state of a job in a queue.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum JobState {
+    Waiting,
+    Running,
+    Delayed,
+    #[default]
+    Failed,
 }
 
 impl Param {
@@ -87,6 +100,8 @@ impl Param {
             Param::On => "on",
             Param::Contains => "contains",
             Param::Folders => "folders",
+            Param::Queue => "queue",
+            Param::JobState => "state",
         }
     }
 }
@@ -149,6 +164,7 @@ pub(crate) struct Query {
     pub(crate) on: Option<Box<str>>,
     pub(crate) contains: Option<Box<str>>,
     pub(crate) folders: bool,
+    pub(crate) job_state: JobState,
 }
 
 impl Query {
@@ -180,7 +196,16 @@ impl Query {
 
     fn take(&mut self, param: Param, value: Cow<'_, str>) -> Result<(), Problem> {
         match param {
-            Param::Key => self.key = Some(value.into_owned()),
+            Param::Key | Param::Queue => self.key = Some(value.into_owned()),
+            Param::JobState => {
+                self.job_state = match &*value {
+                    "waiting" => JobState::Waiting,
+                    "running" => JobState::Running,
+                    "delayed" => JobState::Delayed,
+                    "failed" => JobState::Failed,
+                    _ => return Err(bad(param, &value, "waiting, running, delayed or failed")),
+                };
+            }
             Param::NodeId => self.node_id = Some(value.into_owned()),
             Param::Consistency => {
                 let is_stale = is_second(param, &value, ["linearizable", "stale"])?;

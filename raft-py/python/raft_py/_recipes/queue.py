@@ -284,12 +284,17 @@ class Queue(_Queue):
         return run_blocking(queue_algorithms.counts(BlockingIo(self._client), self._name))
 
     def failed(self, *, model: type[M] | None = None) -> list[FailedJob[M]]:
-        """Returns the jobs that have reached `max_attempts`. To discard one, delete its key."""
+        """Returns the failed jobs, which have reached `max_attempts`."""
         return run_blocking(queue_algorithms.failed(BlockingIo(self._client), self._name, model))
 
-    def retry_failed(self) -> int:
-        """Requeues these jobs, with their attempts reset. Returns their number."""
-        return run_blocking(queue_algorithms.retry_failed(BlockingIo(self._client), self._name))
+    def retry_failed(self, job: FailedJob[Any] | None = None) -> int:
+        """Requeues one of the failed jobs, or by default all, with their attempts reset. Returns their
+        number, which omits a job that was retried or discarded since it was listed."""
+        return run_blocking(queue_algorithms.retry_failed(BlockingIo(self._client), self._name, job))
+
+    def discard_failed(self, job: FailedJob[Any]) -> bool:
+        """Deletes a failed job. Returns False if it was retried or discarded since it was listed."""
+        return run_blocking(queue_algorithms.discard_failed(BlockingIo(self._client), self._name, job))
 
 
 class AsyncQueue(_Queue):
@@ -337,6 +342,10 @@ class AsyncQueue(_Queue):
         """As `Queue.failed`."""
         return await queue_algorithms.failed(AsyncIo(self._client), self._name, model)
 
-    async def retry_failed(self) -> int:
+    async def retry_failed(self, job: FailedJob[Any] | None = None) -> int:
         """As `Queue.retry_failed`."""
-        return await queue_algorithms.retry_failed(AsyncIo(self._client), self._name)
+        return await queue_algorithms.retry_failed(AsyncIo(self._client), self._name, job)
+
+    async def discard_failed(self, job: FailedJob[Any]) -> bool:
+        """As `Queue.discard_failed`."""
+        return await queue_algorithms.discard_failed(AsyncIo(self._client), self._name, job)

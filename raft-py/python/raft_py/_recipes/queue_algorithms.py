@@ -1,4 +1,4 @@
-"""The algorithms of `Queue` and `AsyncQueue`. `queue_requests.py` describes their keys.
+"""The algorithms of `Queue` and `AsyncQueue`.
 
 A job usually takes three writes: `put`, the claim and the acknowledgement. The claim's lease is created and
 ends with its key, so it needs no write of its own.
@@ -19,6 +19,7 @@ from raft_py import _models
 from raft_py._errors import (
     OUTAGE_ERRORS,
     RETRY_DELAY,
+    BadRequestError,
     LeaseNotFoundError,
     RaftError,
     TooLargeError,
@@ -30,7 +31,18 @@ from raft_py._kv.requests import Condition, Key, Operation
 from raft_py._log import RECIPES_LOG, warn_visibly
 from raft_py._platform import now
 from raft_py._recipes import queue_requests
-from raft_py._recipes.queue_requests import DELAYED, DONE, ClaimRequests, ClaimResult, IdempotencyKey
+from raft_py._recipes.queue_requests import (
+    ATTEMPTS,
+    CLAIMS,
+    DELAYED,
+    DONE,
+    ERRORS,
+    FAILED,
+    ITEMS,
+    ClaimRequests,
+    ClaimResult,
+    IdempotencyKey,
+)
 from raft_py._recipes.queue_search import delete_orphans, hints_for
 from raft_py._recipes.queue_waiting import Waiter
 from raft_py._recipes.recipe_algorithms import list_keys, retry_during_outage
@@ -61,7 +73,7 @@ class _ItemKeys:
 
     def __init__(self, queue: str, key: str) -> None:
         self._queue, self.id = queue, key[len(queue) + 1 :].partition("/")[2]
-        self.claim_name = f"{queue}/claims/{self.id}"
+        self.claim_name = f"{queue}{CLAIMS}{self.id}"
 
     @property
     def claim(self) -> Key:
@@ -71,22 +83,22 @@ class _ItemKeys:
     @property
     def item(self) -> Key:
         """Has the value."""
-        return Key(f"{self._queue}/items/{self.id}")
+        return Key(f"{self._queue}{ITEMS}{self.id}")
 
     @property
     def failed(self) -> Key:
-        """Has the value of a poison job."""
-        return Key(f"{self._queue}/failed/{self.id}")
+        """Has the value of a failed job."""
+        return Key(f"{self._queue}{FAILED}{self.id}")
 
     @property
     def error(self) -> Key:
-        """Has the last exception of a poison job."""
-        return Key(f"{self._queue}/errors/{self.id}")
+        """Has the last exception of a failed job."""
+        return Key(f"{self._queue}{ERRORS}{self.id}")
 
     @property
     def attempts(self) -> Key:
         """Counts the deliveries."""
-        return Key(f"{self._queue}/attempts/{self.id}")
+        return Key(f"{self._queue}{ATTEMPTS}{self.id}")
 
     def delete(self) -> list[Operation]:
         """Removes the item from the queue."""
@@ -212,7 +224,7 @@ class Claim:
         """Releases the job behind all others, with a new ID."""
         name, old = self.queue.name, self.keys
         number = await io.send(queue_requests.reserve_number(name))
-        new = _ItemKeys(name, f"{name}/items/{queue_requests.job_id(number)}")
+        new = _ItemKeys(name, f"{name}{ITEMS}{queue_requests.job_id(number)}")
         copy = [new.item.set(self.item.value), new.attempts.set(self.attempt)]
         is_held = [self.guard, old.item.created == self.item.created]
         await io.send(requests.transact(is_held, [*copy, old.claim.delete(), *old.delete()], ()))
@@ -229,12 +241,12 @@ class Claim:
         return done.succeeded
 
     async def move_to_failed(self, io: RecipeIo, error: BaseException | None = None) -> None:
-        """Stops the deliveries of a poison job."""
+        """Stops the deliveries of a failed job."""
         reason = None if error is None else _describe(error)
         if await self.set_aside(io, error):
             warn_visibly(
                 RECIPES_LOG,
-                f"{self} has reached max_attempts={self.queue.max_attempts}, and is not delivered again: "
+                f"{self} has reached max_attempts={self.queue.max_attempts}, and is now a failed job: "
                 "inspect it with failed(), and requeue it with retry_failed(). Its last attempt "
                 + ("was released, or its consumer crashed" if reason is None else f"raised {reason}"),
             )
@@ -271,7 +283,7 @@ async def get(io: RecipeIo, name: str, model: type | None, deadline: Deadline) -
 
 
 async def _get(io: RecipeIo, name: str, model: type | None, deadline: Deadline, waiter: Waiter) -> Any:
-    prefix, hints = f"{name}/items/", hints_for(io, name)
+    prefix, hints = name + ITEMS, hints_for(io, name)
     # The first item is usually unclaimed. But a claimed one must not raise the error of a model.
     is_optimistic = model is None and not hints.start and not hints.hidden
     while True:
@@ -375,17 +387,17 @@ async def claim(
 
 async def counts(io: RecipeIo, name: str) -> QueueCounts:
     """Counts the jobs in each state, at one revision."""
-    claims, revision = await list_keys(io, f"{name}/claims/", True)
+    claims, revision = await list_keys(io, name + CLAIMS, True)
     states = Counter(claim.value if claim.value in (DELAYED, DONE) else "" for claim in claims)
-    items = await io.send(queue_requests.count_keys(f"{name}/items/", revision))
-    dead = await io.send(queue_requests.count_keys(f"{name}/failed/", revision))
-    return QueueCounts(max(0, items - states[""] - states[DELAYED]), states[""], states[DELAYED], dead)
+    items = await io.send(queue_requests.count_keys(name + ITEMS, revision))
+    failures = await io.send(queue_requests.count_keys(name + FAILED, revision))
+    return QueueCounts(max(0, items - states[""] - states[DELAYED]), states[""], states[DELAYED], failures)
 
 
 async def failed(io: RecipeIo, name: str, model: type | None) -> list[FailedJob[Any]]:
-    """Lists the poison jobs, and deletes the errors of those that were discarded."""
-    items, _ = await list_keys(io, f"{name}/failed/", True)
-    errors = {_ItemKeys(name, it.key).id: it for it in (await list_keys(io, f"{name}/errors/", True))[0]}
+    """Lists the failed jobs, and deletes the errors of those that were discarded."""
+    items, _ = await list_keys(io, name + FAILED, True)
+    errors = {_ItemKeys(name, it.key).id: it for it in (await list_keys(io, name + ERRORS, True))[0]}
     jobs: list[FailedJob[Any]] = []
     for item in items:
         jobs.append(FailedJob(*_models.load_item(model, item)))
@@ -393,16 +405,31 @@ async def failed(io: RecipeIo, name: str, model: type | None) -> list[FailedJob[
         # Clients before 0.7.0 requeue a job, and move it here again, without changing its error.
         if error is not None and error.revision == item.revision:
             jobs[-1].error = error.value
-    await delete_orphans(io, f"{name}/errors/", f"{name}/failed/", list(errors), Deadline(0))
+    await delete_orphans(io, name + ERRORS, name + FAILED, list(errors), Deadline(0))
     return jobs
 
 
-async def retry_failed(io: RecipeIo, name: str) -> int:
-    """Returns the poison jobs to their positions in the queue, and counts them."""
-    count = 0
-    for item in await failed(io, name, None):
-        keys = _ItemKeys(name, item.key)
-        move = [keys.failed.delete(), keys.error.delete(), keys.item.set(item.value)]
-        if await io.send(requests.transact([keys.failed.revision == item.revision], move, ())):
-            count += 1
-    return count
+def _check_failed_job(name: str, job: object) -> None:
+    if not isinstance(job, KeyValue):
+        raise TypeError(f"the job has the type {type(job).__name__}: pass one of the results of failed()")
+    if not job.key.startswith(name + FAILED):
+        raise BadRequestError(f"{job.key} is not a failed job of the queue {name}: use its own queue")
+
+
+async def retry_failed(io: RecipeIo, name: str, job: FailedJob[Any] | None) -> int:
+    """Returns one failed job or all of them to their positions in the queue, and counts them."""
+    jobs: Iterable[KeyValue]
+    if job is None:
+        jobs = await failed(io, name, None)
+    else:
+        _check_failed_job(name, job)
+        # A model or the caller may have changed `job.value`.
+        stored = await io.send(requests.transact((), [Key(job.key).get()], ()))
+        jobs = [it for it in stored.results if it is not None and it.revision == job.revision]
+    return sum([await io.send(queue_requests.resolve_failed(name, it, retry=True)) for it in jobs])
+
+
+async def discard_failed(io: RecipeIo, name: str, job: FailedJob[Any]) -> bool:
+    """Deletes a failed job, unless it has changed."""
+    _check_failed_job(name, job)
+    return await io.send(queue_requests.resolve_failed(name, job, retry=False))

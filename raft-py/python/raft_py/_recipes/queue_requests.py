@@ -1,9 +1,6 @@
 """The requests that a queue sends for each job. They are text templates, because their cost bounds its rate.
 
-An item stays at `NAME/items/ID` until it is acknowledged. `NAME/claims/ID` hides it from consumers while it
-is claimed or delayed. That key has a TTL, so redelivery needs no process that cleans up, and keeps the item's
-position. `NAME/attempts/ID` counts deliveries, and `NAME/failed/ID` has the poison jobs. Clients of 0.5.0 use
-the same keys, so the exception of a poison job has a key of its own, `NAME/errors/ID`.
+`raft-client/src/api/job_queue.rs` defines the keys.
 """
 
 from __future__ import annotations
@@ -15,9 +12,12 @@ from typing import Any, NamedTuple
 
 from raft_py._kv import requests
 from raft_py._kv.requests import Condition, Operation, Request, Transacted
+from raft_py._native import QueueLayout
 from raft_py._types import KeyValue
 
-DELAYED = "delayed"
+ITEMS, CLAIMS, ATTEMPTS = QueueLayout.ITEMS, QueueLayout.CLAIMS, QueueLayout.ATTEMPTS
+FAILED, ERRORS, LAST = QueueLayout.FAILED, QueueLayout.ERRORS, QueueLayout.LAST
+DELAYED = QueueLayout.DELAYED
 """The value of a claim that no consumer holds."""
 DONE = "done"
 """The value of a claim that a consumer of 0.5.0 keeps for a moment after its acknowledgement."""
@@ -28,7 +28,7 @@ _PRODUCER_TTL_MS = 300_000
 
 def job_id(number: int) -> str:
     """Returns the ID of the job with this number. IDs sort like their numbers."""
-    return f"{number:020}"
+    return str(number).zfill(QueueLayout.ID_DIGITS)
 
 
 @functools.lru_cache(maxsize=1024)
@@ -44,17 +44,17 @@ def _close_text(job: str) -> str:
 def _keys(queue: str, job: str) -> tuple[str, str, str]:
     """Returns the fields that select a job's item, claim and attempts."""
     end = _close_text(job)
-    return f'"key":{queue}/items/{end}', f'"key":{queue}/claims/{end}', f'"key":{queue}/attempts/{end}'
+    return f'"key":{queue}{ITEMS}{end}', f'"key":{queue}{CLAIMS}{end}', f'"key":{queue}{ATTEMPTS}{end}'
 
 
-def _range(queue: str, kind: str, start: str, end: str | None = None) -> str:
+def _range(queue: str, folder: str, start: str, end: str | None = None) -> str:
     # "0" follows "/".
-    to = f'{queue}/{kind}0"' if end is None else f"{queue}/{kind}/{_close_text(end)}"
-    return f'"from":{queue}/{kind}/{_close_text(start)},"to":{to}'
+    to = f'{queue}{folder[:-1]}0"' if end is None else f"{queue}{folder}{_close_text(end)}"
+    return f'"from":{queue}{folder}{_close_text(start)},"to":{to}'
 
 
 def _counts(queue: str, start: str, end: str | None) -> list[str]:
-    return [f'{{"get":{{{_range(queue, kind, start, end)},"count":true}}}}' for kind in ("items", "claims")]
+    return [f'{{"get":{{{_range(queue, folder, start, end)},"count":true}}}}' for folder in (ITEMS, CLAIMS)]
 
 
 def _body(operations: Sequence[str]) -> str:
@@ -72,9 +72,9 @@ class IdempotencyKey(NamedTuple):
 
 def _writes(queue: str, number: int, value: str, delay: float, once: IdempotencyKey | None) -> str:
     job = job_id(number)
-    writes = f'{{"set":{{"key":{queue}/items/{job}","value":{value}}}}}'
+    writes = f'{{"set":{{"key":{queue}{ITEMS}{job}","value":{value}}}}}'
     if delay:
-        timer = f'"key":{queue}/claims/{job}","value":"{DELAYED}","ttl_ms":{requests.milliseconds(delay)}'
+        timer = f'"key":{queue}{CLAIMS}{job}","value":"{DELAYED}","ttl_ms":{requests.milliseconds(delay)}'
         writes += f',{{"set":{{{timer}}}}}'
     if once is None:
         return writes
@@ -90,22 +90,22 @@ def put_as(name: str, number: int, value: str, delay: float, once: IdempotencyKe
         body = _body([_writes(queue, number, value, delay, once)])
         return Request("POST", "/api/txn", body, lambda _: None)
     return Request(
-        "POST", "/api/set", f'{{"key":{queue}/items/{job_id(number)}","value":{value}}}', lambda _: None
+        "POST", "/api/set", f'{{"key":{queue}{ITEMS}{job_id(number)}","value":{value}}}', lambda _: None
     )
 
 
 def reserve_number(name: str) -> Request[int]:
     """Returns the number for the next job."""
-    body = f'{{"key":{_open_text(name)}/last"}}'
+    body = f'{{"key":{_open_text(name)}{LAST}"}}'
     return Request("POST", "/api/increment", body, lambda response: int(response["value"]))
 
 
 def put_after(name: str, last: int, value: str, delay: float, once: IdempotencyKey | None) -> Request[int]:
     """Reserves the next number, and returns it. If that follows `last`, also stores the encoded value."""
     queue = _open_text(name)
-    reserve = f'{{"increment":{{"key":{queue}/last"}}}}'
+    reserve = f'{{"increment":{{"key":{queue}{LAST}"}}}}'
     body = (
-        f'{{"if":[{{"key":{queue}/last","value":{{"equal":{last}}}}}],'
+        f'{{"if":[{{"key":{queue}{LAST}","value":{{"equal":{last}}}}}],'
         f'"then":[{reserve},{_writes(queue, last + 1, value, delay, once)}],"else":[{reserve}]}}'
     )
     return Request("POST", "/api/txn", body, lambda response: int(response["results"][0]["value"]))
@@ -133,16 +133,16 @@ def read_window(name: str, start: str, limit: int) -> Request[Window]:
     """Reads the IDs of the first items from `start` on, and which of them are free."""
     queue = _open_text(name)
     operations = [
-        f'{{"get":{{{_range(queue, kind, start)},"limit":{limit},"values":false}}}}'
-        for kind in ("items", "claims")
+        f'{{"get":{{{_range(queue, folder, start)},"limit":{limit},"values":false}}}}'
+        for folder in (ITEMS, CLAIMS)
     ]
     if start:
         operations += *_counts(queue, "", start), *_counts(queue, start, None)
-        operations.append(f'{{"get":{{"key":{queue}/last"}}}}')
+        operations.append(f'{{"get":{{"key":{queue}{LAST}"}}}}')
 
     def read(response: Any) -> Window:
         items, claims, *others = response["results"]
-        jobs, claimed = _ids(items, len(f"{name}/items/")), _ids(claims, len(f"{name}/claims/"))
+        jobs, claimed = _ids(items, len(name + ITEMS)), _ids(claims, len(name + CLAIMS))
         known = [job for job in jobs if job <= claimed[-1]] if claims["more"] and claimed else jobs
         hidden = set(claimed)
         free = [job for job in known if job not in hidden]
@@ -177,6 +177,19 @@ def count_keys(prefix: str, revision: int) -> Request[int]:
     """Counts the keys that had a prefix at a revision."""
     path = f"{requests.items(prefix).path}&count=true&revision={revision}"
     return Request("GET", path, "", lambda response: int(response["count"]))
+
+
+def first_waiting(name: str) -> Request[list[str]]:
+    """Returns the ID of the oldest free job, if there is one. The node compares the items with the claims."""
+    path = f"/api/queues/jobs?{requests.parameter('queue', name)}&state=waiting&limit=1"
+    return Request("GET", path, "", lambda response: [job["id"] for job in response["jobs"]])
+
+
+def resolve_failed(name: str, job: KeyValue, *, retry: bool) -> Request[bool]:
+    """Retries or discards a failed job. Returns False if it has changed since it was read."""
+    value = requests.value_text(job.value) if retry else None
+    body = QueueLayout.resolve_failed_job(name, job.key.removeprefix(name + FAILED), job.revision, value)
+    return Request("POST", "/api/txn", body, lambda response: bool(response["succeeded"]))
 
 
 class ClaimResult(NamedTuple):

@@ -22,7 +22,7 @@ from raft_py._kv.recipe_io import Deadline, RecipeIo
 from raft_py._kv.requests import Key
 from raft_py._platform import now
 from raft_py._recipes import queue_requests
-from raft_py._recipes.queue_requests import DELAYED, MAX_CANDIDATES, Window, job_id
+from raft_py._recipes.queue_requests import CLAIMS, DELAYED, ITEMS, MAX_CANDIDATES, Window, job_id
 from raft_py._recipes.recipe_algorithms import list_keys
 
 # The most items in a window. Half as many hidden ones are cheaper to list than to count.
@@ -33,7 +33,8 @@ _RANGES = 16
 _MAX_WINDOWS = 8
 # Seconds between full listings: a minimum, and an addition for each claim, which bounds their share of time.
 _LISTING_INTERVAL, _LISTING_INTERVAL_PER_CLAIM = 10.0, 0.01
-# With up to this many claims, a new consumer lists them before it first reports an empty queue.
+# With up to this many claims, a new consumer lists them before it first reports an empty queue. With more,
+# it lets the node search them.
 _MAX_FIRST_LISTING = 1000
 _ORPHANS_PER_REQUEST = 500
 
@@ -85,6 +86,11 @@ async def find_free(io: RecipeIo, name: str, deadline: Deadline) -> tuple[list[s
                 if start and not window.free and (window.free_from_start < 0 or should_list):
                     break
                 _remember(hints, start, window)
+                if start and not window.free and not hints.has_listed:
+                    hints.has_listed = True
+                    with contextlib.suppress(RaftError):  # Nodes before 0.8.0 cannot search.
+                        search = queue_requests.first_waiting(name)
+                        return await io.send(search, deadline.limit()), window.revision
                 return window.free, window.revision
             if limit < _WINDOW or not start:
                 start, limit = start if limit < _WINDOW else max(window.jobs, default=""), _WINDOW
@@ -121,15 +127,15 @@ async def _bisect(io: RecipeIo, name: str, low: int, high: int, deadline: Deadli
 
 async def _list_all(io: RecipeIo, name: str, hints: Hints, deadline: Deadline) -> tuple[list[str], int]:
     """As `find_free`, but relies on no count."""
-    claims, revision = await list_keys(io, f"{name}/claims/", True, deadline.limit())
+    claims, revision = await list_keys(io, name + CLAIMS, True, deadline.limit())
     wanted = len(claims) + MAX_CANDIDATES
-    items, _ = await list_keys(io, f"{name}/items/", False, deadline.limit(), wanted)
-    values = {claim.key.removeprefix(f"{name}/claims/"): claim.value for claim in claims}
-    jobs = [item.key.removeprefix(f"{name}/items/") for item in items]
+    items, _ = await list_keys(io, name + ITEMS, False, deadline.limit(), wanted)
+    values = {claim.key.removeprefix(name + CLAIMS): claim.value for claim in claims}
+    jobs = [item.key.removeprefix(name + ITEMS) for item in items]
     free = [job for job in jobs if job not in values]
     missing = values.keys() - set(jobs)
     orphans = [job for job in missing if values[job] == DELAYED and (len(jobs) < wanted or job < jobs[-1])]
-    await delete_orphans(io, f"{name}/claims/", f"{name}/items/", orphans, deadline)
+    await delete_orphans(io, name + CLAIMS, name + ITEMS, orphans, deadline)
     _remember(hints, "", Window(jobs, free, False, revision))
     hints.has_listed = True
     hints.list_at = now() + _LISTING_INTERVAL

@@ -23,7 +23,7 @@ from raft_py._kv.recipe_io import Deadline, RecipeIo, WatchCondition
 from raft_py._kv.watch import Change
 from raft_py._platform import now
 from raft_py._recipes import queue_requests
-from raft_py._recipes.queue_requests import WaitPosition
+from raft_py._recipes.queue_requests import CLAIMS, ITEMS, WaitPosition
 from raft_py._recipes.queue_search import find_free
 from raft_py._recipes.recipe_algorithms import retry_during_outage, wait_for_change
 
@@ -42,9 +42,10 @@ class _JobBecomesFree(WatchCondition):
     __slots__ = ()
 
     def matches(self, changes: list[Change]) -> int:
+        name = self.prefix.removesuffix("/")
         items, claims = (
             {it.key[len(prefix) :]: it.deleted for it in changes if it.key.startswith(prefix)}
-            for prefix in (f"{self.prefix}items/", f"{self.prefix}claims/")
+            for prefix in (name + ITEMS, name + CLAIMS)
         )
         added = [job for job, is_deleted in items.items() if not is_deleted and job not in claims]
         released = [job for job, is_deleted in claims.items() if is_deleted and not items.get(job)]

@@ -80,7 +80,7 @@ fn parameters(route: &Route) -> Vec<Parameter> {
     for param in route.params {
         let may_be_in_path = route.is(RouteFlag::AlsoByQuery) && matches!(param, Param::Key | Param::NodeId);
         if !may_be_in_path || route.is(RouteFlag::ByQuery) {
-            all.push(query_parameter(*param, may_be_in_path));
+            all.push(query_parameter(*param, may_be_in_path || *param == Param::Queue));
         }
     }
     if route.is(RouteFlag::Numbered) {
@@ -209,7 +209,7 @@ fn whole_number(least: u64, max: u64) -> ObjectBuilder {
         .maximum(Some(max))
 }
 
-fn one_of(values: [&str; 2]) -> ObjectBuilder {
+fn one_of<const N: usize>(values: [&str; N]) -> ObjectBuilder {
     text().enum_values(Some(values))
 }
 
@@ -227,6 +227,8 @@ fn query_parameter(param: Param, is_required: bool) -> Parameter {
         Param::LongTimeoutMs => (TIMEOUT, whole_number(1, MAX_LONG_TIMEOUT_MS)),
         Param::Prefix => ("Only keys that start with this.", text()),
         Param::Limit => ("The most keys or leases to return.", whole_number(1, u64::from(u32::MAX))),
+        Param::Queue => ("The queue's name.", text()),
+        Param::JobState => ("The default is `failed`.", one_of(["waiting", "running", "delayed", "failed"])),
         Param::After => ("Only keys after this one.", text()),
         Param::AfterBase64 => (
             "As `after`, for a key that is not text, in base64.",

@@ -20,7 +20,7 @@ from raft_py._kv.lease import ManagedLease
 from raft_py._kv.recipe_io import REVOKE_TIMEOUT, Deadline
 from raft_py._kv.requests import Key, first_match
 from raft_py._recipes import queue_algorithms, queue_requests
-from raft_py._recipes.queue_requests import IdempotencyKey
+from raft_py._recipes.queue_requests import ATTEMPTS, ITEMS, IdempotencyKey
 from raft_py._recipes.queue_search import find_free
 
 _SUBSCRIPTION_TTL = 60.0
@@ -158,15 +158,15 @@ class QueueMonitor:
             raise BadRequestError(f"the index is {index!r}: lindex supports only -1, the oldest message")
         keys, queue = self._keys, self._keys.key("queues", name)
         while jobs := keys.run(partial(find_free, keys.io, queue, Deadline(None)))[0]:
-            if items := keys.items(f"{queue}/items/{jobs[0]}"):
+            if items := keys.items(f"{queue}{ITEMS}{jobs[0]}"):
                 return str(items[0].value).encode()
         return None
 
 
 def purge(keys: Namespace, queue: str) -> int:
     """Deletes all messages, and counts them. Consumers delete their claims."""
-    count = keys.run(partial(keys.connection.delete_all, keys.key("queues", queue, "items", "")))
-    keys.run(partial(keys.connection.delete_all, keys.key("queues", queue, "attempts", "")))
+    count = keys.run(partial(keys.connection.delete_all, keys.key("queues", queue) + ITEMS))
+    keys.run(partial(keys.connection.delete_all, keys.key("queues", queue) + ATTEMPTS))
     return count
 
 

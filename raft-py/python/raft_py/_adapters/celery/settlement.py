@@ -16,7 +16,7 @@ from raft_py._kv.recipe_io import Deadline
 from raft_py._kv.requests import Condition, Operation, first_match
 from raft_py._log import CELERY_LOG, warn_visibly
 from raft_py._recipes.queue_algorithms import Claim
-from raft_py._recipes.queue_requests import DELAYED
+from raft_py._recipes.queue_requests import DELAYED, FAILED
 from raft_py._recipes.recipe_algorithms import retry_during_outage
 
 _CLAIMS_PER_REQUEST = 100
@@ -60,8 +60,8 @@ class Settler:
 
     def set_aside(self, claim: Claim, error: Exception) -> None:
         """Stops the deliveries of a malformed message."""
-        target = f"{claim.queue.name}/failed/{claim.keys.id}"
-        warn_visibly(CELERY_LOG, f"a malformed message moves to {target}. Inspect and delete it: {error!r}")
+        target = f"{claim.queue.name}{FAILED}{claim.keys.id}"
+        warn_visibly(CELERY_LOG, f"a malformed message becomes the failed job {target}: {error!r}")
         hide = claim.keys.claim.set(DELAYED, ttl=_MALFORMED_DELAY)
         self._add(claim, [([claim.guard], [hide])], partial(claim.set_aside, self._io, error))
 

@@ -1,0 +1,121 @@
+"""`client queue`."""
+
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+from raft_harness import TIMEOUT, MakeCluster
+from raft_harness.cli_fixtures import Cli
+from raft_harness.job_queues import fail_celery_task, fail_job
+from raft_py import Key, Queue, RaftClient
+
+
+@pytest.fixture
+def client(client_cli: Cli) -> Iterator[RaftClient]:
+    with RaftClient([client_cli.node.address], timeout=TIMEOUT) as client:
+        yield client
+
+
+def counts(cli: Cli, *prefix: str) -> dict[str, Any]:
+    queues = cli.json("queue", "list", *prefix)["queues"]
+    return {it["name"]: (it["waiting"], it["running"], it["delayed"], it["failed"]) for it in queues}
+
+
+def test_a_failed_job_is_shown_retried_and_discarded(client_cli: Cli, client: RaftClient) -> None:
+    fail_job(client, "mail", b"ann", "no mailbox")
+    queue = fail_job(client, "mail", {"to": "bob"})
+    queue.put("delayed", delay=600)
+    queue.put("running")
+    queue.put("waiting")
+    with queue.claim():
+        assert client_cli.ok("queue").splitlines()[:6] == [
+            "QUEUE  WAITING  RUNNING  DELAYED  FAILED",
+            "mail   1        1        1        2",
+            "",
+            "Latest failed jobs:",
+            'mail 2  {"to":"bob"}',
+            "  ValueError: refused",
+        ]
+        for number, state in enumerate(["delayed", "running", "waiting"], 3):
+            assert client_cli.ok("queue", "jobs", "mail", "--state", state) == f'mail {number}  "{state}"\n'
+    assert client_cli.ok("queue", "retry", "mail", "1") == "requeued job 1 of the queue mail\n"
+    assert "no failed job 1" in client_cli.run("queue", "discard", "mail", "1").err
+    client_cli.ok("queue", "discard", "mail", f"{2:020}")
+    assert (queue.get(0), queue.get(0), client.keys("mail/errors/")) == (b"ann", "waiting", [])
+    assert client_cli.ok("queue", "jobs", "mail") == "mail has no failed jobs\n"
+    assert "no queue mial" in client_cli.run("queue", "jobs", "mial").err
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("prefix", [None, "shop:"])
+def test_celery(client_cli: Cli, prefix: str | None) -> None:
+    fail_celery_task(client_cli.node.address, "no printer", prefix)
+    name = f"{prefix or 'celery/'}queues/celery"
+    assert counts(client_cli) == {name: (1, 0, 0, 0)}
+    title, task, error, frame = client_cli.ok("queue").splitlines()[3:]
+    assert ("Celery tasks" in title, "FAILURE" in task, error) == (True, True, "  OSError: no printer")
+    assert frame.endswith("in report")
+    assert "report[third] args=['eve']" in client_cli.ok("queue", "jobs", name, "--state=waiting")
+
+
+@pytest.mark.full
+def test_stored_text_is_escaped_and_shortened(client_cli: Cli, client: RaftClient) -> None:
+    text = "a&b\x1b[2J\x9b\u202e\r\n"
+    queue = fail_job(client, text, text * 30_000, text)
+    fail_celery_task(client_cli.node.address, text)
+    for command in ([], ["jobs", text], ["retry", text, "1"]):
+        output = client_cli.ok("queue", *command)
+        assert "\\u001b[2J" in output
+        assert output.replace("\n", "").isprintable()
+        assert len(output) < 3000
+    assert queue.get(0) == text * 30_000
+
+
+@pytest.mark.full
+def test_what_counts_as_a_queue(client_cli: Cli, client: RaftClient) -> None:
+    Queue(client, "app/empty").put(1)
+    Queue(client, "app/empty").get()
+    client["sensor/last"], client["sensor/items/1"] = 21, 21
+    # Clients of 0.5.0 keep the claim of a finished job, and ignore the error of an earlier failure.
+    client[f"old/claims/{1:020}"], client[f"old/errors/{2:020}"] = "done", "outdated"
+    client[f"old/failed/{2:020}"] = client[f"old/items/{3:020}"] = None
+    assert counts(client_cli) == {"app/empty": (0, 0, 0, 0), "old": (1, 0, 0, 1)}
+    assert list(counts(client_cli, "app/")) == ["app/empty"]
+    assert client_cli.ok("queue", "jobs", "old") == "old 2  null\n  No exception was recorded.\n"
+    client.txn([], [Key(f"many/{n}/last").increment() for n in range(200)])
+    assert "There are more queues" in client_cli.ok("queue")
+
+
+@pytest.mark.full
+def test_a_large_queue_is_not_downloaded(client_cli: Cli, client: RaftClient) -> None:
+    ranges = {"items": range(97_000), "claims": range(0, 97_000, 2), "failed": range(97_000, 100_000)}
+    writes = [Key(f"big/{name}/{n:020}").set("delayed") for name, ids in ranges.items() for n in ids]
+    for first in range(0, len(writes), 2000):
+        client.txn([], writes[first : first + 2000])
+    Queue(client, "big/nested").put(1)
+    assert counts(client_cli) == {"big": (48_500, 0, 48_500, 3000), "big/nested": (1, 0, 0, 0)}
+    assert len(client_cli.node.http.get("/api/queues").body) < 5000
+    page = client_cli.ok("queue", "jobs", "big", "--state=waiting", "--after=90001").splitlines()
+    assert (len(page), page[0], page[-1][-13:]) == (51, 'big 90003  "delayed"', "--after 90101")
+    last = client_cli.json("queue", "jobs", "big", "--after=99949")
+    assert (len(last["jobs"]), last["after"]) == (50, None)
+
+
+@pytest.mark.full
+def test_tokens(make_cluster: MakeCluster, tmp_path: Path) -> None:
+    (tmp_path / "root").write_text(root := "a-root-token-that-is-long-enough")
+    cluster = make_cluster(1, arguments=["--token-file", tmp_path / "root"])
+    cluster[0].start().wait_healthy()
+    with RaftClient([cluster[0].address], token=root, timeout=TIMEOUT) as client:
+        for name in ("a", "b", "c", "d"):
+            fail_job(client, name, name)
+    for role in ("read", "write"):
+        prefixes = ["--prefix=a/", "--prefix=b/failed/", "--prefix=d"]
+        token = Cli(cluster[0], tmp_path / "root").run("tokens", "add", role, "--role", role, *prefixes)
+        (tmp_path / role).write_text(token.out)
+        cli = Cli(cluster[0], tmp_path / role)
+        assert list(counts(cli)) == ["a", "d"]
+        assert [job["queue"] for job in cli.json("queue")["failed_jobs"]] == ["d", "a"]
+        codes = [cli.run("queue", "retry", name, "1").code for name in "abc"]
+        assert codes == [0 if role == "write" else 2, 2, 2]

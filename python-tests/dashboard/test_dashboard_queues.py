@@ -1,0 +1,99 @@
+"""The Queues view."""
+
+from collections.abc import Iterator
+
+import pytest
+from playwright.sync_api import Route, expect
+from raft_harness import LONG_ELECTION_TIMEOUTS, TIMEOUT, Cluster
+from raft_harness.browser import NARROW, TIMEOUT_MS, WIDE
+from raft_harness.browser_fixtures import MakeDashboardServer, OpenDashboard
+from raft_harness.incident_diagram import assert_accessible, assert_fits
+from raft_harness.job_queues import fail_celery_task, fail_job
+from raft_py import QueueCounts, RaftClient
+
+CLUSTER_ARGUMENTS = LONG_ELECTION_TIMEOUTS
+DASHBOARD_VIEW = "queues"
+MARKUP = "<img src=x onerror=alert(1)>&amp;"
+expect.set_options(timeout=TIMEOUT_MS)
+
+
+@pytest.fixture
+def client(shared_cluster: Cluster) -> Iterator[RaftClient]:
+    shared_cluster[0].http.post("/api/delete", {"prefix": ""}).ok()
+    with RaftClient([shared_cluster[0].address], timeout=TIMEOUT) as client:
+        yield client
+
+
+@pytest.mark.parametrize(("size", "theme"), [(WIDE, "light"), (NARROW, "dark")])
+def test_failures_and_pages_of_jobs(
+    shared_cluster: Cluster,
+    client: RaftClient,
+    open_dashboard: OpenDashboard,
+    size: tuple[int, int],
+    theme: str,
+) -> None:
+    queue = fail_job(client, MARKUP, {"to": MARKUP, "text": "x" * 200}, MARKUP)
+    for n in range(51):
+        queue.put(n)
+    fail_celery_task(shared_cluster[0].address, MARKUP)
+    dashboard = open_dashboard(shared_cluster[1], size=size, theme=theme)
+    expect(dashboard.find("#queue-rows th")).to_have_text([MARKUP, "celery/queues/celery"])
+    expect(dashboard.find(".jobs .exception")).to_have_text([f"ValueError: {MARKUP}", f"OSError: {MARKUP}"])
+    expect(dashboard.find("#job-rows pre")).to_contain_text(MARKUP)
+    dashboard.find("#task-rows summary").press("Enter")
+    expect(dashboard.find("#task-rows pre")).to_contain_text("raise OSError(reason)", use_inner_text=True)
+    assert_fits(dashboard.page)
+    assert_accessible(dashboard.page)
+    dashboard.screenshot(f"view-queues-{size[0]}", whole=True)
+    dashboard.find("#queue-prefix").fill("<")
+    expect(dashboard.find("#queue-rows th")).to_have_text([MARKUP])
+    dashboard.page.get_by_role("link", name="51 waiting").press("Enter")
+    expect(dashboard.find("#job-rows li")).to_have_count(50)
+    assert_fits(dashboard.page)
+    dashboard.screenshot(f"view-jobs-{size[0]}")
+    dashboard.find("#jobs-next").press("Enter")
+    expect(dashboard.find("#job-rows pre")).to_have_text(["50"])
+    dashboard.find("#job-rows a").press("Enter")
+    expect(dashboard.find("#value")).to_have_value("50")
+
+
+def test_retry_and_discard_by_keyboard(
+    shared_cluster: Cluster,
+    client: RaftClient,
+    open_dashboard: OpenDashboard,
+    make_dashboard_server: MakeDashboardServer,
+) -> None:
+    queue = fail_job(client, "mail", b"ann")
+    dashboard = open_dashboard(make_dashboard_server(shared_cluster))
+    dashboard.page.get_by_role("button", name="Retry").focus()
+    fail_job(client, "mail", "bob")
+    expect(dashboard.find("#job-rows li")).to_have_count(2)
+    dashboard.page.keyboard.press("Enter")
+    expect(dashboard.find("#job-outcome")).to_have_text("Job 1 of mail was requeued.")
+    # Discard, Cancel, Discard, and confirm.
+    for key in ("Tab", "Tab", "Tab", "Enter", "Enter", "Enter", "Shift+Tab", "Enter"):
+        dashboard.page.keyboard.press(key)
+    expect(dashboard.find("#job-outcome")).to_have_text("Job 2 of mail was discarded.")
+    expect(dashboard.find("#queue-rows td")).to_have_text(["1", "0", "0", "0"])
+    assert (queue.get(0), client.keys()) == (b"ann", ["mail/last"])
+
+
+def test_a_job_that_has_failed_again_is_left_alone(
+    shared_cluster: Cluster, client: RaftClient, open_dashboard: OpenDashboard
+) -> None:
+    def fail_again(route: Route) -> None:
+        queue.retry_failed()
+        queue.claim().release()
+        route.continue_()
+
+    queue = fail_job(client, "mail", "ann")
+    dashboard = open_dashboard(shared_cluster[0])
+    for handler, outcome in [
+        (lambda route: route.abort(), "safe to try again"),
+        (fail_again, "was already retried"),
+    ]:
+        dashboard.page.route("**/api/queues/failed*", handler)
+        dashboard.page.get_by_role("button", name="Retry").click()
+        expect(dashboard.find("#job-outcome")).to_contain_text(outcome)
+    expect(dashboard.find(".jobs .exception")).to_have_text("No exception was recorded.")
+    assert queue.counts() == QueueCounts(0, 0, 0, 1)

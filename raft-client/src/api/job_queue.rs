@@ -1,0 +1,48 @@
+//! The keys of a job queue, and the rule for retrying a failed job. Python, the CLI and the dashboard share
+//! them. A job's key is the queue's name, one of the folders below, and the job's ID.
+
+use super::value::string_to_json;
+
+/// Has the value of a job until it is acknowledged or has failed.
+pub const ITEMS: &str = "/items/";
+/// Hides a job from consumers while it is running or delayed. The key has a TTL, so redelivery needs no
+/// process that cleans up, and keeps the job's position.
+pub const CLAIMS: &str = "/claims/";
+/// Counts a job's deliveries.
+pub const ATTEMPTS: &str = "/attempts/";
+/// Has the value of a failed job.
+pub const FAILED: &str = "/failed/";
+/// Has the exception of a failed job, if both keys have the same revision. Clients before 0.7.0 retry a job,
+/// and let it fail again, without changing this key.
+pub const ERRORS: &str = "/errors/";
+/// After the queue's name, the key that is incremented for each job.
+pub const LAST: &str = "/last";
+/// The value of a claim that no consumer holds.
+pub const DELAYED: &str = "delayed";
+/// An ID is the job's number, padded with zeros to this length, so that IDs sort like numbers.
+pub const ID_DIGITS: usize = 20;
+
+/// Splits the key of a job into the queue's name, the folder and the ID.
+#[must_use]
+pub fn split_key(key: &str) -> Option<(&str, &'static str, &str)> {
+    let (start, id) = key.split_at_checked(key.len().checked_sub(ID_DIGITS)?)?;
+    let mut folders = [ITEMS, CLAIMS, ATTEMPTS, FAILED, ERRORS].into_iter();
+    let parts = folders.find_map(|folder| Some((start.strip_suffix(folder)?, folder, id)));
+    parts.filter(|_| id.bytes().all(|byte| byte.is_ascii_digit()))
+}
+
+/// Returns the body for `POST /api/txn` that removes a failed job, if it still has this revision. With
+/// `retry_value`, its value as JSON, the job returns to its position in the queue.
+#[must_use]
+pub fn resolve_failed_job(queue: &str, id: &str, revision: u64, retry_value: Option<&str>) -> String {
+    let [failed, error, item] =
+        [FAILED, ERRORS, ITEMS].map(|folder| string_to_json(&format!("{queue}{folder}{id}")));
+    let mut conditions = vec![format!(r#"{{"key":{failed},"revision":{{"equal":{revision}}}}}"#)];
+    let mut operations = [failed, error].map(|key| format!(r#"{{"delete":{{"key":{key}}}}}"#)).to_vec();
+    if let Some(value) = retry_value {
+        // If the queue's counter was deleted, another job may have the same ID.
+        conditions.push(format!(r#"{{"key":{item},"absent":true}}"#));
+        operations.push(format!(r#"{{"set":{{"key":{item},"value":{value}}}}}"#));
+    }
+    format!(r#"{{"if":[{}],"then":[{}]}}"#, conditions.join(","), operations.join(","))
+}

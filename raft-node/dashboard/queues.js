@@ -1,0 +1,190 @@
+// The Queues view: all queues with the latest failures, or a page of one queue's jobs in one state.
+
+import { newName, Refused, Unreachable } from "./api.js";
+import { attribute, byId, fill, h, hidden, isolated, number, text } from "./dom.js";
+import { linkTo } from "./navigation.js";
+import { visible, visibleJson, visibleKey, visibleLines } from "./values.js";
+
+/** The minimum delay between two requests. */
+const POLL_MS = 1000;
+/** After a slow request, the delay is this many times its duration, up to a maximum. */
+const BACKOFF = 20;
+const MAX_POLL_MS = 30_000;
+const STATES = ["waiting", "running", "delayed", "failed"];
+
+/**
+ * @typedef {{ queue: string, id: string, key: string, revision: number, preview: string, error: string | null }} Job
+ * @typedef {{ id: string, key: string, status: string, name: string | null, date_done: string | null, error: string, traceback: string | null }} Task
+ */
+
+/** @param {Job} job */
+const nameOf = ({ queue, id }) => `${visibleKey(id.replace(/^0+(?=\d+$)/, ""))} of ${visibleKey(queue)}`;
+
+const keyLink = (key, label) => h("a", { href: linkTo("keys", { prefix: key, key }) }, ...isolated(label));
+
+/**
+ * Displays a row for each ID. Rows that remain are not touched, so they keep the focus and their open details.
+ * @param {HTMLElement} list
+ * @param {object[]} items
+ * @param {(item: object) => HTMLElement} makeRow
+ * @param {(item: object) => string} [idOf]
+ */
+function showRows(list, items, makeRow, idOf = JSON.stringify) {
+  const ids = items.map((item) => idOf(item));
+  for (const row of Array.from(list.children)) if (!ids.includes(row.rowId)) row.remove();
+  for (const [at, rowId] of ids.entries()) {
+    if (list.children[at]?.rowId !== rowId) list.insertBefore(Object.assign(makeRow(items[at]), { rowId }), list.children[at] ?? null);
+  }
+  while (list.children.length > ids.length) list.lastChild.remove();
+}
+
+/** @param {{ name: string }} queue */
+function queueRow({ name }) {
+  const cell = (state) => h("td", {}, h("a", { href: linkTo("queues", { queue: name, state }), "data-state": state }));
+  return h("tr", {}, h("th", { scope: "row" }, h("code", {}, ...isolated(visibleKey(name)))), ...STATES.map(cell));
+}
+
+/** @param {Task} task */
+function taskRow({ id, key, status, name, date_done: time, error, traceback }) {
+  const facts = [name, status === "RETRY" ? "Celery will retry it" : time && new Date(time).toLocaleString()];
+  return h("li", {},
+    h("div", {}, keyLink(key, visibleKey(id)), h("small", {}, visible(facts.filter(Boolean).join(" · ")))),
+    h("p", { class: "exception" }, visibleLines(error)),
+    traceback && h("details", {}, h("summary", {}, "Traceback"), h("pre", { class: "value" }, visibleLines(traceback))));
+}
+
+export class Queues {
+  #api;
+  /** @type {{ queue: string, state: string, after: string } | null} The page of jobs; null for all queues. */
+  #page = null;
+  /** @type {AbortController | null} */
+  #request = null;
+  #dueAt = 0;
+
+  /** @param {import("./api.js").Api} api */
+  constructor(api) {
+    this.#api = api;
+    byId("queue-prefix").addEventListener("input", () => this.#reload());
+  }
+
+  /** @param {URLSearchParams} parameters */
+  open(parameters) {
+    const { queue = "", state, after = "" } = Object.fromEntries(parameters);
+    this.#page = queue || state ? { queue, state: STATES.includes(state) ? state : "failed", after } : null;
+    const title = this.#page === null ? "Latest failed jobs" : `${visibleKey(queue)}: ${this.#page.state} jobs`;
+    fill(byId("jobs-title"), title, isolated);
+    text(byId("job-outcome"), "");
+    byId("job-rows").replaceChildren();
+    for (const id of ["no-jobs", "jobs-next", "failed-tasks"]) hidden(byId(id), true);
+    hidden(byId("queue-list"), this.#page !== null);
+    hidden(byId("all-queues"), this.#page === null);
+    this.#reload();
+  }
+
+  #reload() {
+    this.#request?.abort();
+    this.#request = null;
+    this.#dueAt = 0;
+  }
+
+  /** Reloads the view if that is due. */
+  async poll() {
+    if (this.#request !== null || Date.now() < this.#dueAt || document.hidden) return;
+    const request = new AbortController();
+    const startedAt = Date.now();
+    this.#request = request;
+    try {
+      if (this.#page === null) this.#showQueues(await this.#api.queues("", { prefix: byId("queue-prefix").value }, request.signal));
+      else this.#showJobs(await this.#api.queues("/jobs", this.#page, request.signal));
+      text(byId("queues-problem"), "");
+      this.#dueAt = Date.now() + Math.min(Math.max(POLL_MS, BACKOFF * (Date.now() - startedAt)), MAX_POLL_MS);
+    } catch (error) {
+      if (request.signal.aborted) return;
+      if (!(error instanceof Refused || error instanceof Unreachable)) throw error;
+      const reason = error.status === 404 ? "this node's release does not list them" : error.status < 500 ? error.detail : "the last request has failed";
+      text(byId("queues-problem"), `The queues cannot be updated: ${reason}`);
+      this.#dueAt = Date.now() + POLL_MS;
+    } finally {
+      if (this.#request === request) this.#request = null;
+    }
+  }
+
+  /** @param {{ queues: object[], more: boolean, failed_jobs: Job[], failed_tasks: Task[] }} listing */
+  #showQueues({ queues, more, failed_jobs: jobs, failed_tasks: tasks }) {
+    const rows = byId("queue-rows");
+    showRows(rows, queues, queueRow, (queue) => queue.name);
+    for (const [at, queue] of queues.entries()) {
+      for (const link of rows.children[at].querySelectorAll("a")) {
+        const { state } = link.dataset;
+        text(link, number(queue[state]));
+        attribute(link, "aria-label", `${link.textContent} ${state} in ${visibleKey(queue.name)}`);
+      }
+    }
+    hidden(rows.parentElement, queues.length === 0);
+    hidden(byId("no-queues"), queues.length > 0);
+    text(byId("queues-scope"), more ? "There are more queues: filter by name" : "");
+    showRows(byId("task-rows"), tasks, taskRow);
+    hidden(byId("failed-tasks"), tasks.length === 0);
+    this.#showJobs({ jobs, after: null });
+  }
+
+  /** @param {{ jobs: Job[], after: string | null }} page */
+  #showJobs({ jobs, after }) {
+    showRows(byId("job-rows"), jobs, (job) => this.#jobRow(job));
+    hidden(byId("job-list"), this.#page === null && jobs.length === 0 && byId("job-outcome").textContent === "");
+    hidden(byId("no-jobs"), jobs.length > 0);
+    hidden(byId("jobs-next"), after === null);
+    attribute(byId("jobs-next"), "href", linkTo("queues", { ...this.#page, after }));
+  }
+
+  /** @param {Job} job */
+  #jobRow(job) {
+    const hasFailed = (this.#page?.state ?? "failed") === "failed";
+    return h("li", {},
+      h("div", {}, keyLink(job.key, `Job ${nameOf(job)}`), hasFailed ? this.#actions(job) : null),
+      h("pre", { class: "value" }, visibleJson(job.preview)),
+      hasFailed ? h("p", { class: "exception" }, visibleLines(job.error ?? "No exception was recorded.")) : null);
+  }
+
+  /** @param {Job} job */
+  #actions(job) {
+    const group = h("span", { class: "job-actions", role: "group", "aria-label": `Job ${nameOf(job)}` });
+    const button = (label, click, kind) => h("button", { type: "button", class: kind, on: { click } }, label);
+    const offer = (buttons) => {
+      group.replaceChildren(...buttons);
+      buttons[1].focus();
+    };
+    const resolve = async (retry) => {
+      group.inert = true;
+      await this.#resolve(job, retry);
+      group.inert = false;
+    };
+    const choices = [button("Retry", () => resolve(true)), button("Discard", () => offer(confirmation), "danger")];
+    const confirmation = [button("Discard permanently", () => resolve(false), "danger"), button("Cancel", () => offer(choices))];
+    group.append(...choices);
+    return group;
+  }
+
+  /**
+   * @param {Job} job
+   * @param {boolean} retry Whether to requeue the job, or to discard it.
+   */
+  async #resolve(job, retry) {
+    const action = retry ? "requeued" : "discarded";
+    let succeeded = false;
+    let problem = "has changed, or another job has its ID.";
+    try {
+      ({ succeeded } = await this.#api.resolveFailedJob({ queue: job.queue, id: job.id, revision: job.revision, retry }, newName()));
+    } catch (error) {
+      if (!(error instanceof Refused || error instanceof Unreachable)) throw error;
+      if (error.status === 412) problem = "was already retried or discarded.";
+      else problem = error.status < 500 ? `was not ${action}: ${error.detail}` : `may not have been ${action}. It is safe to try again.`;
+    }
+    const outcome = byId("job-outcome");
+    text(outcome, `Job ${nameOf(job)} ${succeeded ? `was ${action}.` : problem}`);
+    attribute(outcome, "data-error", String(!succeeded));
+    hidden(byId("job-list"), false);
+    outcome.focus();
+    this.#reload();
+  }
+}

@@ -1,0 +1,198 @@
+//! Endpoints for job queues. The node searches and counts, so that no client has to download all jobs.
+
+mod previews;
+mod scan;
+
+use std::collections::BTreeSet;
+
+use raft_client::api::job_queue::{FAILED, ID_DIGITS, ITEMS, LAST, resolve_failed_job, split_key};
+use raft_core::kv::{Excerpt, Keys, Listing, ListingContent};
+use raft_core::types::LogIndex;
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use super::json_request::{JsonRequest, JsonResult, document};
+use crate::api::error::RequestError;
+use crate::api::value::{BytesAs, to_json};
+use crate::server::http::query::JobState;
+use crate::server::store_json;
+use previews::{FailedTask, Job, parse};
+use scan::{Reader, visit_items};
+
+const MAX_QUEUES: usize = 200;
+const MAX_FAILURES: usize = 20;
+const MAX_JOBS: u32 = 50;
+
+/// The queues of which the caller may read all keys, and the latest failures.
+#[derive(Default, Serialize, ToSchema)]
+pub(super) struct QueueListing {
+    /// The first 200 queues, in name order.
+    queues: Vec<QueueCounts>,
+    /// Whether queues were left out: ask again with a longer `prefix`.
+    more: bool,
+    /// The last 20 failed jobs, the newest first.
+    failed_jobs: Vec<Job>,
+    /// The last 20 failed Celery tasks whose results are stored as JSON, the newest first.
+    failed_tasks: Vec<FailedTask>,
+}
+
+/// The number of a queue's jobs in each state.
+#[derive(Serialize, ToSchema)]
+struct QueueCounts {
+    name: String,
+    waiting: u64,
+    running: u64,
+    delayed: u64,
+    failed: u64,
+}
+
+/// A page of at most 50 jobs, the oldest first.
+#[derive(Serialize, ToSchema)]
+pub(super) struct JobListing {
+    jobs: Vec<Job>,
+    /// If more follows: the `after` of the next page.
+    after: Option<String>,
+}
+
+/// A failed job as it was listed, and what to do with it.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct FailedJobAction {
+    queue: String,
+    id: String,
+    revision: u64,
+    /// Whether to return the job to its queue. Otherwise it is discarded.
+    retry: bool,
+}
+
+/// The names of queues, and the keys of the latest failures. Queues are not registered anywhere.
+#[derive(Default)]
+struct Discovery {
+    names: BTreeSet<String>,
+    failed_jobs: BTreeSet<(LogIndex, String)>,
+    failed_tasks: BTreeSet<(LogIndex, String)>,
+}
+
+impl Discovery {
+    async fn search(&mut self, reader: Reader<'_>, prefix: &str) -> Result<(), RequestError> {
+        let mut scan = reader.scan(prefix.to_owned(), None);
+        while scan.fill().await? {
+            scan.batch.drain(..).for_each(|(key, value)| self.add(prefix, key.as_str(), &value));
+            // Skip the rest of a backlog.
+            if let Some((queue, folder, _)) = scan.after.as_deref().and_then(split_key)
+                && folder != FAILED
+            {
+                scan.after = Some(format!("{queue}{folder}{}", "9".repeat(ID_DIGITS)));
+            }
+        }
+        Ok(())
+    }
+
+    fn add(&mut self, prefix: &str, key: &str, value: &Excerpt) {
+        let add_failure = |latest: &mut BTreeSet<_>| {
+            latest.insert((value.revision, key.to_owned()));
+            if latest.len() > MAX_FAILURES {
+                latest.pop_first();
+            }
+        };
+        let (name, folder) = match (split_key(key), key.strip_suffix(LAST)) {
+            (Some((name, folder @ (ITEMS | FAILED), _)), _) => (name, folder),
+            // An empty queue has only its counter, to which each write has added 1.
+            (_, Some(name)) if parse(&value.start) == Some(value.version) => (name, LAST),
+            _ if FailedTask::identify(key, &value.start).is_some() => {
+                return add_failure(&mut self.failed_tasks);
+            }
+            _ => return,
+        };
+        // The prefix must cover all keys of the queue.
+        if prefix.len() > name.len() + 1 {
+            return;
+        }
+        if folder == FAILED {
+            add_failure(&mut self.failed_jobs);
+        }
+        self.names.insert(name.to_owned());
+        if self.names.len() > MAX_QUEUES + 1 {
+            self.names.pop_last();
+        }
+    }
+}
+
+/// `GET /api/queues`.
+pub(super) async fn list(JsonRequest { node, query, .. }: JsonRequest<'_>) -> JsonResult {
+    let prefixes = node.visible_within(query.prefix.clone());
+    let reader = Reader::new(node, &prefixes[0], query.read_options()).await?;
+    let mut found = Discovery::default();
+    for prefix in &prefixes {
+        found.search(reader, prefix).await?;
+    }
+    let mut listing = QueueListing { more: found.names.len() > MAX_QUEUES, ..QueueListing::default() };
+    for name in found.names.into_iter().take(MAX_QUEUES) {
+        listing.queues.push(count(reader, name).await?);
+    }
+    for (_, key) in found.failed_jobs.iter().rev() {
+        let Some(parts) = split_key(key) else { continue };
+        listing.failed_jobs.extend(Job::read(reader, parts).await?);
+    }
+    for (_, key) in found.failed_tasks.iter().rev() {
+        listing.failed_tasks.extend(FailedTask::read(reader, key).await?);
+    }
+    document(&listing)
+}
+
+async fn count(reader: Reader<'_>, name: String) -> Result<QueueCounts, RequestError> {
+    let (mut running, mut delayed) = (0, 0);
+    let add = |_: &str, state| {
+        running += u64::from(state == JobState::Running);
+        delayed += u64::from(state == JobState::Delayed);
+        true
+    };
+    visit_items(reader, &name, None, false, add).await?;
+    let waiting = reader.count(&format!("{name}{ITEMS}")).await?.saturating_sub(running + delayed);
+    let failed = reader.count(&format!("{name}{FAILED}")).await?;
+    Ok(QueueCounts { name, waiting, running, delayed, failed })
+}
+
+/// `GET /api/queues/jobs`.
+pub(super) async fn jobs(JsonRequest { node, query, .. }: JsonRequest<'_>) -> JsonResult {
+    let missing =
+        || RequestError::Invalid("the query parameter queue is missing: give a queue's name".into());
+    let (queue, after) = (query.key.as_deref().ok_or_else(missing)?, query.after.as_deref());
+    let reader = Reader::new(node, &format!("{queue}/"), query.read_options()).await?;
+    let limit = query.limit.unwrap_or(MAX_JOBS).min(MAX_JOBS) as usize;
+    let mut ids = Vec::new();
+    let mut add = |id: &str, state| {
+        ids.extend((state == query.job_state).then(|| id.to_owned()));
+        ids.len() <= limit
+    };
+    let folder = if query.job_state == JobState::Failed {
+        let mut failed = reader.scan(format!("{queue}{FAILED}"), after);
+        while failed.peek().await?.is_some_and(|(id, _)| add(id, JobState::Failed)) {
+            failed.batch.pop_front();
+        }
+        FAILED
+    } else {
+        visit_items(reader, queue, after, query.job_state == JobState::Waiting, add).await?;
+        ITEMS
+    };
+    let mut page =
+        JobListing { jobs: Vec::new(), after: (ids.len() > limit).then(|| ids[limit - 1].clone()) };
+    for id in ids.iter().take(limit) {
+        page.jobs.extend(Job::read(reader, (queue, folder, id)).await?);
+    }
+    document(&page)
+}
+
+/// `POST /api/queues/failed`.
+pub(super) async fn resolve(request: JsonRequest<'_>) -> JsonResult {
+    let FailedJobAction { queue, id, revision, retry } = request.parse()?;
+    let keys = Keys::One(format!("{queue}{FAILED}{id}").into());
+    let listing = Listing { keys, descending: false, limit: 1, show: ListingContent::Values };
+    let job = request.node.range(listing, None, request.query.read_options()).await?.0.items.pop();
+    let Some(value) = job.filter(|job| job.revision.0 == revision).and_then(|job| job.value) else {
+        return Err(RequestError::ConditionFailed { current: None });
+    };
+    let value = retry.then(|| to_json(&value, BytesAs::Base64));
+    let body = resolve_failed_job(&queue, &id, revision, value.as_deref());
+    store_json::transact(request.node, &body.into(), request.write_options()).await
+}

@@ -1,0 +1,114 @@
+//! Visits keys and jobs in batches, so that the replica serves other requests in between. The store may
+//! change between two batches.
+
+use std::collections::VecDeque;
+
+use raft_client::api::job_queue::{CLAIMS, DELAYED, ITEMS};
+use raft_core::kv::{Excerpt, Key, Keys, Listing, ListingContent, Value};
+
+use crate::api::error::RequestError;
+use crate::node::{Consistency, ListRequest, Node, ReadOptions};
+use crate::server::http::query::JobState;
+
+const BATCH_KEYS: u32 = 1024;
+/// How much of each value a scan reads. It suffices for a counter, a claim and the status of a Celery task.
+const SCAN_BYTES: u32 = 32;
+/// How much of a single value is read.
+const VALUE_BYTES: u32 = 128 << 10;
+
+/// Reads the store with the caller's permissions.
+#[derive(Clone, Copy)]
+pub(super) struct Reader<'a> {
+    node: &'a Node,
+    options: ReadOptions,
+}
+
+impl<'a> Reader<'a> {
+    /// Checks that the caller may read a prefix. That makes the node catch up, so later reads are local.
+    pub(super) async fn new(
+        node: &'a Node,
+        prefix: &str,
+        options: ReadOptions,
+    ) -> Result<Self, RequestError> {
+        Reader { node, options }.get(prefix).await?;
+        Ok(Reader { node, options: ReadOptions { consistency: Consistency::Stale, ..options } })
+    }
+
+    pub(super) async fn get(self, key: &str) -> Result<Option<Excerpt>, RequestError> {
+        let request = ListRequest { prefix: key.to_owned(), after: None, limit: 1, values: true };
+        let first = self.node.excerpts(request, VALUE_BYTES, self.options).await?.entries.pop();
+        Ok(first.filter(|(found, _)| found.as_str() == key).map(|(_, excerpt)| excerpt))
+    }
+
+    pub(super) async fn count(self, prefix: &str) -> Result<u64, RequestError> {
+        let keys = Keys::starting_with(prefix.as_bytes());
+        let listing = Listing { keys, descending: false, limit: 1, show: ListingContent::Count };
+        Ok(self.node.range(listing, None, self.options).await?.0.count)
+    }
+
+    /// Visits the keys with a prefix. `after` is the rest of a key.
+    pub(super) fn scan(self, prefix: String, after: Option<&str>) -> Scan<'a> {
+        let after = after.map(|rest| format!("{prefix}{rest}"));
+        Scan { reader: self, prefix, after, batch: VecDeque::new(), more: true }
+    }
+}
+
+/// A cursor over the keys with a prefix.
+pub(super) struct Scan<'a> {
+    reader: Reader<'a>,
+    prefix: String,
+    /// The next batch begins after this key.
+    pub(super) after: Option<String>,
+    pub(super) batch: VecDeque<(Key, Excerpt)>,
+    more: bool,
+}
+
+impl Scan<'_> {
+    /// Reads a batch if the last one is used up. Returns whether a key is left.
+    pub(super) async fn fill(&mut self) -> Result<bool, RequestError> {
+        if self.batch.is_empty() && self.more {
+            tokio::task::yield_now().await;
+            let (prefix, after) = (self.prefix.clone(), self.after.take());
+            let request = ListRequest { prefix, after, limit: BATCH_KEYS, values: true };
+            let page = self.reader.node.excerpts(request, SCAN_BYTES, self.reader.options).await?;
+            self.after = page.entries.last().map(|(key, _)| key.as_str().to_owned());
+            (self.batch, self.more) = (page.entries.into(), page.more);
+        }
+        Ok(!self.batch.is_empty())
+    }
+
+    /// Returns the current key without the prefix, and the beginning of its value.
+    pub(super) async fn peek(&mut self) -> Result<Option<(&str, &Value)>, RequestError> {
+        self.fill().await?;
+        Ok(self.batch.front().map(|(key, value)| (&key.as_str()[self.prefix.len()..], &value.start)))
+    }
+}
+
+/// Passes the ID and the state of a queue's items to `visit`, while that returns true. Unless
+/// `needs_waiting`, it stops at the last claim. A claim whose item was deleted is ignored.
+pub(super) async fn visit_items(
+    reader: Reader<'_>,
+    queue: &str,
+    after: Option<&str>,
+    needs_waiting: bool,
+    mut visit: impl FnMut(&str, JobState) -> bool,
+) -> Result<(), RequestError> {
+    let [mut items, mut claims] = [ITEMS, CLAIMS].map(|it| reader.scan(format!("{queue}{it}"), after));
+    let delayed = Value::Json(format!("\"{DELAYED}\"").into());
+    while let Some((id, _)) = items.peek().await? {
+        let state = loop {
+            match claims.peek().await? {
+                Some((claim, _)) if claim < id => drop(claims.batch.pop_front()),
+                Some((claim, value)) if claim == id && *value == delayed => break JobState::Delayed,
+                Some((claim, _)) if claim == id => break JobState::Running,
+                None if !needs_waiting => return Ok(()),
+                _ => break JobState::Waiting,
+            }
+        };
+        if !visit(id, state) {
+            break;
+        }
+        items.batch.pop_front();
+    }
+    Ok(())
+}

@@ -1,0 +1,34 @@
+//! The parts of job queues that Python shares with the CLI and the dashboard.
+
+use pyo3::prelude::*;
+use raft_client::api::job_queue;
+
+/// The parts of a queue's keys.
+#[pyclass(frozen, module = "raft_py._native")]
+pub(crate) struct QueueLayout;
+
+#[pymethods]
+impl QueueLayout {
+    #[classattr]
+    const ITEMS: &'static str = job_queue::ITEMS;
+    #[classattr]
+    const CLAIMS: &'static str = job_queue::CLAIMS;
+    #[classattr]
+    const ATTEMPTS: &'static str = job_queue::ATTEMPTS;
+    #[classattr]
+    const FAILED: &'static str = job_queue::FAILED;
+    #[classattr]
+    const ERRORS: &'static str = job_queue::ERRORS;
+    #[classattr]
+    const LAST: &'static str = job_queue::LAST;
+    #[classattr]
+    const DELAYED: &'static str = job_queue::DELAYED;
+    #[classattr]
+    const ID_DIGITS: usize = job_queue::ID_DIGITS;
+
+    /// Returns the transaction that retries or discards a failed job.
+    #[staticmethod]
+    fn resolve_failed_job(queue: &str, job: &str, revision: u64, retry_value: Option<&str>) -> String {
+        job_queue::resolve_failed_job(queue, job, revision, retry_value)
+    }
+}

@@ -1,0 +1,168 @@
+//! `client queue`: lists job queues and their jobs, and retries or discards a failed job.
+
+use clap::{Args, Subcommand};
+use raft_node::FailureCode;
+use raft_node::client::encoded;
+use raft_node::job_queue::{FAILED, ID_DIGITS, LAST, resolve_failed_job};
+use raft_node::store::{Request, Store};
+use raft_node::value::{BytesAs, to_json};
+use serde_json::{Value as Json, json};
+
+use super::args::OutputFormat;
+use super::stdio::print;
+use super::{escape, format};
+use crate::failure::Failure;
+use crate::text_table::format_table;
+
+/// The subcommands of `client queue`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum QueueCommand {
+    /// Count each queue's jobs, and show the latest failed jobs and Celery tasks (the default)
+    #[command(alias = "ls")]
+    List {
+        /// Only keys that start with this
+        prefix: Option<String>,
+    },
+    /// List up to 50 jobs of a queue, the oldest first
+    Jobs {
+        /// The queue's name
+        queue: String,
+        /// Which jobs
+        #[arg(long, default_value = "failed", value_parser = ["waiting", "running", "delayed", "failed"])]
+        state: String,
+        /// Continue after this job
+        #[arg(long, value_name = "ID")]
+        after: Option<String>,
+    },
+    /// Return a failed job to its queue, with its attempts reset
+    Retry(JobArgs),
+    /// Delete a failed job
+    Discard(JobArgs),
+}
+
+/// Names a job.
+#[derive(Args, Debug)]
+pub(crate) struct JobArgs {
+    /// The queue's name
+    queue: String,
+    /// The job's ID; leading zeros are optional
+    id: String,
+}
+
+/// Executes a command on queues.
+pub(super) async fn execute(
+    store: &Store,
+    command: Option<QueueCommand>,
+    output: OutputFormat,
+) -> Result<(), Failure> {
+    let (text, json) = match command.unwrap_or(QueueCommand::List { prefix: None }) {
+        QueueCommand::List { prefix } => {
+            let path = format!("/api/queues?prefix={}", encoded(&prefix.unwrap_or_default()));
+            let listing = send(store, Request::Get { path: &path }).await?;
+            (overview(&listing), listing)
+        }
+        QueueCommand::Jobs { queue, state, after } => jobs(store, &queue, &state, after).await?,
+        QueueCommand::Retry(job) => resolve(store, job, true).await?,
+        QueueCommand::Discard(job) => resolve(store, job, false).await?,
+    };
+    print(&format::either(output, text.trim_end(), json))
+}
+
+async fn send(store: &Store, request: Request<'_>) -> Result<Json, Failure> {
+    let response = store.request(request).await.map_err(|failure| match failure.code {
+        FailureCode::BadRequest => Failure::from(failure).with_note("only nodes since 0.8.0 list queues"),
+        _ => failure.into(),
+    })?;
+    serde_json::from_str(&response).map_err(|error| Failure::general(format!("invalid response: {error}")))
+}
+
+fn padded(id: &str) -> String {
+    id.parse::<u64>().map_or_else(|_| id.to_owned(), |number| format!("{number:0ID_DIGITS$}"))
+}
+
+/// Formats a field on one line, without control characters.
+fn field(value: &Json) -> String {
+    value.as_str().map_or_else(|| value.to_string(), escape::json)
+}
+
+fn short_id(id: &Json) -> String {
+    field(id).parse::<u64>().map_or_else(|_| field(id), |number| number.to_string())
+}
+
+fn rows(list: &Json) -> impl Iterator<Item = &Json> {
+    list.as_array().into_iter().flatten()
+}
+
+fn overview(listing: &Json) -> String {
+    let row = |queue: &Json| ["name", "waiting", "running", "delayed", "failed"].map(|it| field(&queue[it]));
+    let header = ["QUEUE", "WAITING", "RUNNING", "DELAYED", "FAILED"];
+    let mut text = format_table(header, rows(&listing["queues"]).map(row));
+    if listing["more"] == true {
+        text += "There are more queues: use queue list PREFIX\n";
+    }
+    let jobs: String = rows(&listing["failed_jobs"]).map(|job| job_text(job, true)).collect();
+    let tasks: String = rows(&listing["failed_tasks"]).map(task_text).collect();
+    for (title, section) in [("jobs", jobs), ("Celery tasks (--output json has tracebacks)", tasks)] {
+        if !section.is_empty() {
+            text = format!("{text}\nLatest failed {title}:\n{section}");
+        }
+    }
+    text
+}
+
+fn job_text(job: &Json, has_failed: bool) -> String {
+    let line = format!("{} {}  {}\n", field(&job["queue"]), short_id(&job["id"]), field(&job["preview"]));
+    let error = job["error"].as_str().unwrap_or("No exception was recorded.");
+    if has_failed { format!("{line}  {}\n", escape::json(error)) } else { line }
+}
+
+fn task_text(task: &Json) -> String {
+    let facts: Vec<_> =
+        ["id", "name", "status", "date_done"].iter().filter_map(|it| task[it].as_str()).collect();
+    // The first exception of a chain is the cause. Celery's own `Retry` follows it.
+    let cause = task["traceback"].as_str().unwrap_or_default().lines().take_while(|line| !line.is_empty());
+    let frame = cause.filter(|line| line.starts_with("  File ")).last();
+    let frame = frame.map(|line| escape::json(line) + "\n").unwrap_or_default();
+    format!("{}\n  {}\n{frame}", escape::json(&facts.join("  ")), field(&task["error"]))
+}
+
+async fn jobs(
+    store: &Store,
+    queue: &str,
+    state: &str,
+    after: Option<String>,
+) -> Result<(String, Json), Failure> {
+    let after = encoded(&padded(&after.unwrap_or_default()));
+    let path = format!("/api/queues/jobs?queue={}&state={state}&after={after}", encoded(queue));
+    let page = send(store, Request::Get { path: &path }).await?;
+    let mut text: String = rows(&page["jobs"]).map(|job| job_text(job, state == "failed")).collect();
+    if page["after"].is_string() {
+        text = format!("{text}There are more jobs: continue with --after {}", short_id(&page["after"]));
+    } else if text.is_empty() {
+        let name = escape::word(queue);
+        let missing = || Failure::general(format!("there is no queue {name}: queue list shows the names"));
+        store.get(&format!("{queue}{LAST}")).await?.ok_or_else(missing)?;
+        text = format!("{name} has no {state} jobs");
+    }
+    Ok((text, page))
+}
+
+async fn resolve(
+    store: &Store,
+    JobArgs { queue, id }: JobArgs,
+    retry: bool,
+) -> Result<(String, Json), Failure> {
+    let name = format!("job {} of the queue {}", escape::word(&id), escape::word(&queue));
+    let id = padded(&id);
+    let missing = || Failure::general(format!("there is no failed {name}: queue jobs lists them"));
+    let job = store.get(&format!("{queue}{FAILED}{id}")).await?.ok_or_else(missing)?;
+    let value = retry.then(|| to_json(&job.value, BytesAs::Base64));
+    let json = &resolve_failed_job(&queue, &id, job.revision.0, value.as_deref());
+    if send(store, Request::Post { path: "/api/txn", json }).await?["succeeded"] != true {
+        return Err(Failure::general(format!(
+            "{name} has changed, or another job has its ID: list it again"
+        )));
+    }
+    let action = if retry { "requeued" } else { "discarded" };
+    Ok((format!("{action} {name}"), json!({ "success": true, "queue": queue, "id": id })))
+}
