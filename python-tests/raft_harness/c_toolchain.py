@@ -8,6 +8,7 @@ import os
 import shutil
 import subprocess
 import tempfile
+from collections.abc import Sequence
 from pathlib import Path
 
 import pytest
@@ -58,14 +59,16 @@ class InstallPrefix:
         env = {**os.environ, "PKG_CONFIG_LIBDIR": str(self.lib / "pkgconfig")}
         return run("pkg-config", *arguments, package, env=env).split()
 
-    def compile(self, source: Path, to: Path, *command: str, static: bool = False) -> Path:
+    def compile(
+        self, source: Path, to: Path, *command: str, static: bool = False, libraries: Sequence[str] = ()
+    ) -> Path:
         """Compiles a program against this prefix; all warnings are errors."""
         require_tools(command[0])
         # Without pkg-config where possible, because ./test does not require it.
         shared = [f"-I{self.header.parent}", f"-L{self.lib}", "-lraft", f"-Wl,-rpath,{self.lib}"]
         flags = self.pkg_config("--cflags", "--libs", "--static") if static else shared
         language = ["-x", "c++"] if "++" in command[0] else []
-        run(*command, *STRICT, *language, source, "-x", "none", *flags, "-o", to)
+        run(*command, *STRICT, *language, source, "-x", "none", *flags, *libraries, "-o", to)
         return to
 
 

@@ -163,16 +163,16 @@ int main(int argc, char **argv)
     add(node, "100");
     CHECK(raft_node_stop(node, 0) == RAFT_OK && state.opened == 1 && state.closed == 1);
 
-    /* Only the commands after the snapshot are applied again. */
+    /* The stop has saved the state, so no command is applied again. */
     CHECK(raft_node_start(node) == RAFT_OK);
     check_sum(node, "123");
-    CHECK(raft_node_stop(node, 0) == RAFT_OK && state.opened == 2 && state.applied == 6);
+    CHECK(raft_node_stop(node, 0) == RAFT_OK && state.opened == 2 && state.applied == 4);
 
     /* The folder is only a cache. */
     CHECK(remove(state.file) == 0 && raft_node_start(node) == RAFT_OK);
     check_sum(node, "123");
     raft_node_free(node);
-    CHECK(state.opened == 4 && state.applied == 8 && state.destroyed == 1);
+    CHECK(state.opened == 4 && state.applied == 6 && state.destroyed == 1);
     puts("on disk");
     return 0;
 }

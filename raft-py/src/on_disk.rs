@@ -20,7 +20,8 @@ impl Machine {
         let version = self.version();
         let reader = self.records_outcomes.then(|| self.clone());
         let files = OnDiskMachine { host: self, has_digest: false };
-        let mut object = machine::Machine::on_disk(name, files).with_version(version);
+        let mut object =
+            machine::Machine::on_disk(name, files).with_version(version).saved_only_at_snapshots();
         let Some(reader) = reader else { return object };
         if let Some(guard) = reader.command_guard.clone() {
             let host = reader.clone();

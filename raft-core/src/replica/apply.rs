@@ -266,7 +266,8 @@ impl<'a> Batch<'a> {
 
     /// Freezes the state after this entry for a snapshot, if one may be taken.
     fn freeze(&mut self, entry: &Entry) {
-        if self.may_freeze && self.machine.takes_snapshots() {
+        let is_too_early = self.marks.as_ref().is_some_and(|marks| entry.index < marks.min_index);
+        if self.may_freeze && !is_too_early && self.machine.takes_snapshots() {
             self.may_freeze = false;
             self.machine.freeze(entry.index, self.has_peers);
             self.sessions.freeze();

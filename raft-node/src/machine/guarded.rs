@@ -14,6 +14,7 @@ use raft_core::types::Time;
 
 use super::Object;
 use super::error_slot::ErrorSlot;
+use super::on_disk::OnDiskMachine;
 use super::pending_queries::failed;
 use super::result_journal::ResultJournal;
 use super::running_objects::RunningObject;
@@ -80,9 +81,20 @@ impl GuardedMachine {
         self.running.set_failure(Some(reason));
     }
 
+    /// Compacts the journal of a state on disk, and saves the state if that is due.
+    fn maintain_files(&mut self, is_final: bool) {
+        let Some(on_disk) = OnDiskMachine::of(&*self.machine) else { return };
+        on_disk.note_snapshot(self.running.snapshot_index.load(Relaxed));
+        if on_disk.is_save_due(is_final) {
+            self.guard(CallKind::Snapshot, |machine| OnDiskMachine::of(machine).map(OnDiskMachine::save));
+        }
+    }
+
     /// Returns `None` once the object is isolated. The answers then never come.
     pub(super) fn submit(&mut self, batch: &[Committed<'_>]) -> Option<Vec<Bytes>> {
         let (Some(first), Some(last)) = (batch.first(), batch.last()) else { return Some(Vec::new()) };
+        // Before the batch, so that a save includes only verified results.
+        self.maintain_files(false);
         let kind = CallKind::Commands { first: first.index, last: last.index, count: batch.len() };
         if let Some(index) = self.journal.as_mut().and_then(|it| it.check_code(first.index.0, last.index.0)) {
             self.running.replayed_with_other_code.store(index, Relaxed);
@@ -145,6 +157,7 @@ impl GuardedMachine {
     }
 
     pub(super) fn next_piece(&mut self) -> Option<Bytes> {
+        self.maintain_files(false);
         let piece = self.guard(CallKind::Snapshot, |machine| machine.next_piece())?;
         let is_complete = piece.is_none() && self.machine.snapshot_problem().is_none();
         if let Some(journal) = self.journal.as_mut().filter(|_| is_complete) {
@@ -199,6 +212,9 @@ impl GuardedMachine {
 
 impl Drop for GuardedMachine {
     fn drop(&mut self) {
+        if self.running.has_stopped.load(Relaxed) {
+            self.maintain_files(true);
+        }
         self.running.supervisor.iter().for_each(|supervisor| supervisor.close());
     }
 }

@@ -114,6 +114,8 @@ struct Object {
     concurrent_queries: Option<ConcurrentQueries>,
     restricted_queries: Option<guarded::RestrictedQueries>,
     inspector: Option<inspector::Inspector>,
+    /// Whether its state is on disk, and is also saved between snapshots.
+    resumes: bool,
     /// Where it keeps its files, if it has any.
     place: on_disk::DirectoryLocation,
 }
@@ -146,6 +148,7 @@ impl Object {
             concurrent_queries: None,
             restricted_queries: None,
             inspector: None,
+            resumes: false,
             place: on_disk::DirectoryLocation::default(),
         }
     }
@@ -172,7 +175,7 @@ impl Machine {
         let place = on_disk::DirectoryLocation::default();
         let machine = on_disk::OnDiskMachine::new(machine, place.clone());
         let errors = machine.errors.clone();
-        Object { place, errors, ..Object::new(name.into(), machine) }.alone()
+        Object { place, errors, resumes: true, ..Object::new(name.into(), machine) }.alone()
     }
 
     /// Begins without a default object, as `raft-server` does. `Machine::store().and(bank)` adds an object
@@ -210,6 +213,13 @@ impl Machine {
     pub fn on_its_own_thread(mut self) -> Machine {
         self.objects.iter_mut().for_each(|object| object.classifies_commands = false);
         self
+    }
+
+    /// Saves the object that was added last only at snapshots. For Python, whose hosts track the log index.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn saved_only_at_snapshots(self) -> Machine {
+        self.change_last(|last| last.resumes = false)
     }
 
     /// Sets the fingerprint of the code of the object that was added last. Nodes advertise it, and report

@@ -87,6 +87,11 @@ impl ResultJournal {
         (first <= last && code.check_replay(first..=last)).then_some(last)
     }
 
+    /// Where a state on disk keeps whole results. They are deleted together with the checksums.
+    pub(super) fn resume_directory(object_directory: &Path) -> PathBuf {
+        object_directory.join(JOURNAL).join("saved")
+    }
+
     /// Deletes an object's journal.
     pub(super) fn discard(object_directory: &Path) {
         remove_or_warn(&object_directory.join(JOURNAL));
@@ -177,7 +182,7 @@ impl ResultJournal {
              The code has changed, or is not deterministic. Restart the node with the earlier code that \
              last worked, and take a snapshot (in Python, call node.snapshot()). Raise the version to change \
              a command in a rolling upgrade. To accept the new outcomes instead, delete {} and restart. That \
-             directory has only checksums, but commands that the new code rejects, such as calls of a \
+             directory holds no state, but commands that the new code rejects, such as calls of a \
              renamed method, lose their effects",
             String::from_utf8_lossy(&command[..command.len().min(QUOTED_BYTES)]),
             self.directory.display()

@@ -7,6 +7,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 use std::{fmt, io};
 
+use raft_core::disk::SnapshotFile;
 use raft_core::parts::Address;
 use raft_core::replica::Replica;
 use raft_core::types::{LogIndex, Time};
@@ -17,11 +18,12 @@ use super::app::AppInfo;
 use super::code_history::ReplayGuard;
 use super::command_guard::CommandSupervisor;
 use super::hosted::HealthWarning;
-use super::on_disk::DirectoryLocation;
+use super::on_disk::{DirectoryLocation, ResumeOptions};
 use super::pending_queries::PendingQueries;
 use super::result_journal::ResultJournal;
 use super::watchdog::{CallKind, CallTracker, describe};
 use super::worker::MachineJob;
+use crate::settings::config::{Config, Storage};
 use crate::system::in_flight::InFlightGuard;
 
 /// The released log target, which users' filters name.
@@ -64,6 +66,9 @@ pub(crate) struct RunningObject {
     pub(super) snapshot_index: AtomicU64,
     /// The last log index that it has replayed although other code had executed it.
     pub(crate) replayed_with_other_code: AtomicU64,
+    resumes: bool,
+    /// Whether the node has stopped gracefully.
+    pub(super) has_stopped: AtomicBool,
     pub(super) has_digest: bool,
     pub(super) classifies_commands: bool,
     /// Whether it has caught up with the cluster once since the start.
@@ -105,6 +110,8 @@ impl RunningObject {
             last_change: AtomicU64::new(0),
             snapshot_index: AtomicU64::new(0),
             replayed_with_other_code: AtomicU64::new(0),
+            resumes: object.resumes,
+            has_stopped: AtomicBool::new(false),
             has_digest: object.has_digest,
             classifies_commands: object.classifies_commands,
             has_replayed: AtomicBool::new(false),
@@ -313,6 +320,28 @@ impl RunningObjects {
 
     pub(crate) fn any_is_slow(&self) -> bool {
         self.iter().any(|object| object.calls.is_slow())
+    }
+
+    /// Lets the states on disk continue from their last save. Call this before the replica's first step.
+    pub(crate) fn resume(&self, replica: &mut Replica, config: &Config) {
+        let Storage::Directory(data_dir) = &config.storage else { return };
+        let resuming = self.iter().filter(|object| object.resumes);
+        for (object, root) in resuming.filter_map(|object| Some((object, object.place.get()?))) {
+            object.place.resume_options.get_or_init(|| ResumeOptions {
+                directory: ResultJournal::resume_directory(root),
+                incarnation: replica.consensus().incarnation(),
+                commit_index: replica.consensus().commit_index(),
+                save_interval: config.snapshot_every().bytes,
+            });
+            let snapshot = data_dir.join(SnapshotFile::Whole(replica.snapshots().index).file_name());
+            replica.expect_resumed_objects(snapshot.metadata().map_or(0, |file| file.len()));
+        }
+    }
+
+    /// Makes the states on disk save themselves when their threads end, unless the replica has failed.
+    pub(crate) fn note_stop(&self, replica: &Replica) {
+        let is_intact = replica.failed().is_none();
+        self.iter().for_each(|object| object.has_stopped.store(is_intact, Ordering::Relaxed));
     }
 
     /// The objects that a graceful stop takes a snapshot for.

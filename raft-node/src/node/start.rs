@@ -128,7 +128,8 @@ fn start_here(
         config.record_mib = 0;
     }
     let links = LinkStates::at(stored.level(), options.level, Arc::clone(&objects));
-    let replica = replica_of(&config, server, is_unknown, stored, machine, options);
+    let mut replica = replica_of(&config, server, is_unknown, stored, machine, options);
+    objects.resume(&mut replica, &config);
     let metrics = Arc::new(NodeMetrics::new(config.log_slow));
     let (disk, in_memory) = storage::disk_of(dir, &metrics, report)?;
     // Open the recorder last: the data directory is locked by then, and known to contain a log.

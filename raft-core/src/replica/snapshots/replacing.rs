@@ -62,7 +62,8 @@ impl Replica {
         let awaits_answers =
             self.submitted.is_some() || !(self.backlog.is_empty() || self.machine.run_independently());
         let is_busy = self.snapshots.is_under_way() || awaits_answers || self.machine.has_isolated();
-        !is_busy && self.handed_out > LogIndex::ZERO && self.machine.takes_snapshots()
+        let min_index = self.snapshots.marks.min_index.max(LogIndex(1));
+        !is_busy && self.handed_out >= min_index && self.machine.takes_snapshots()
     }
 
     /// Takes a snapshot of what is applied, if one is missing.

@@ -130,6 +130,13 @@ pub(in super::super) struct SnapshotScheduler {
     took: Duration,
     #[serde(skip)]
     missed: LogIndex,
+    /// No snapshot is taken before this index. Like `found_bytes`, it is only set in a replica with objects,
+    /// which no checkpoint resumes.
+    #[serde(skip)]
+    pub(in super::super) min_index: LogIndex,
+    /// The length of the snapshot from which this process has started.
+    #[serde(skip)]
+    found_bytes: u64,
 }
 
 impl SnapshotScheduler {
@@ -180,8 +187,12 @@ impl SnapshotScheduler {
         let LogGrowth { bytes, entries } = self.growth;
         let has_grown = bytes > self.every.bytes || entries > self.every.entries;
         self.is_wanted
-            || (has_grown && bytes > self.bytes * self.growth_factor())
+            || (has_grown && bytes > self.last_bytes() * self.growth_factor())
             || self.shrunk_mark_at.is_some_and(|at| at <= now)
+    }
+
+    fn last_bytes(&self) -> u64 {
+        if self.bytes == 0 { self.found_bytes } else { self.bytes }
     }
 
     /// By how many times the size of the last snapshot the log has to grow.
@@ -286,6 +297,15 @@ impl SnapshotBuilder {
 }
 
 impl Replica {
+    /// Declares that an object's files may include all entries up to the stored commit index, so that no
+    /// snapshot can be taken before it. With the length of the latest snapshot, the next one is not due
+    /// earlier than without the restart. Call this before the first [`Replica::step`].
+    #[doc(hidden)]
+    pub fn expect_resumed_objects(&mut self, snapshot_bytes: u64) {
+        let marks = &mut self.snapshots.marks;
+        (marks.min_index, marks.found_bytes) = (self.consensus.commit_index, snapshot_bytes);
+    }
+
     /// Appends a mark to the log if this server leads and a mark is due.
     #[inline]
     pub(in super::super) fn mark_snapshot(&mut self) {

@@ -3,9 +3,11 @@
 //! | file | answers |
 //! | --- | --- |
 //! | `runner` | when is the state opened, saved, copied and replaced? |
+//! | `resume_journal` | how does a restart keep a state that is newer than the snapshot? |
 //! | `state_directories` | where are its files? |
 //! | `pieces` | how does a folder become the pieces of a snapshot, and a folder again? |
 
+mod resume_journal;
 mod runner;
 mod snapshot_format;
 mod state_directories;
@@ -16,21 +18,21 @@ use bytes::Bytes;
 use raft_core::state_machine::{Committed, StateMachine};
 
 pub(super) use runner::OnDiskMachine;
-pub(super) use state_directories::{DirectoryLocation, remove_or_warn, state_bytes};
+pub(super) use state_directories::{DirectoryLocation, ResumeOptions, remove_or_warn, state_bytes};
 
 /// Writes a copy of the saved state. See [`OnDisk::copy`].
 pub type CopyTask = Box<dyn FnOnce() -> Result<(), String> + Send>;
 
 /// A state machine that keeps its state in a directory, for example in a database. The state may be larger
-/// than the memory, and a restart applies only the log after the last snapshot. Start it with
+/// than the memory, and a restart applies only the commands after the last `save`. Start it with
 /// [`Machine::on_disk`](super::Machine::on_disk).
 ///
-/// Changes must not become durable until [`save`](OnDisk::save), which the node calls at each snapshot. After
-/// a restart, the node needs the answers to all later commands, and so applies them again.
+/// Changes must not become durable until [`save`](OnDisk::save), which the node calls at each snapshot,
+/// after about `snapshot_mib` of commands, and at a graceful stop.
 ///
-/// Each `save` has a random mark, which the snapshot contains too, with a copy of the directory. If
-/// [`open`](OnDisk::open) returns that mark after a restart, the node keeps the directory. Otherwise it
-/// unpacks the copy. So the directory is only a cache, and may be deleted while the node is stopped.
+/// Each `save` has a random mark. If [`open`](OnDisk::open) returns that of the last snapshot or a later one,
+/// the node keeps the directory. Otherwise it unpacks the snapshot's copy, and applies the log after it. So
+/// the directory is only a cache, and may be deleted while the node is stopped.
 ///
 /// A node without a data directory uses a temporary directory, and keeps its snapshots in memory.
 ///

@@ -3,6 +3,7 @@
 //! After a start, the node either restores its snapshot, or applies its log from the first entry. So the
 //! runner opens nothing until the first call shows which of the two happens.
 
+use std::any::Any;
 use std::cell::RefCell;
 use std::io;
 use std::path::Path;
@@ -15,6 +16,7 @@ use raft_core::types::LogIndex;
 
 use super::super::error_slot::ErrorSlot;
 use super::OnDisk;
+use super::resume_journal::{INITIAL, ResumeJournal};
 use super::snapshot_format::{DirectoryPacker, DirectoryUnpacker, SnapshotHeader};
 use super::state_directories::{
     COPY, CURRENT, DirectoryLocation, StateDirectories, UNPACKED, random_hex, remove_or_warn,
@@ -23,6 +25,8 @@ use crate::system::threads;
 
 const NOT_ON_DISK: &str = "it has a state that was in memory, and this state machine keeps its state on \
     disk. A state machine cannot change that under the same name: start the earlier code";
+
+const AHEAD_OF_LOG: &str = "it was saved after this log index, so only a later snapshot can have it";
 
 type CopyResult = Result<DirectoryPacker, String>;
 
@@ -38,7 +42,7 @@ enum SnapshotProgress {
 
 /// The location of the files of the snapshot that is being restored.
 enum RestoreProgress {
-    /// The current directory has its mark, and is open.
+    /// The current directory can continue from its mark, and is open.
     Current,
     /// That directory was renamed to the unpacked one, to make way for the initial state.
     Moved,
@@ -46,8 +50,9 @@ enum RestoreProgress {
 }
 
 /// The state machine and its files.
-struct OnDiskState<S: OnDisk> {
-    machine: S,
+struct OnDiskState {
+    machine: Box<dyn OnDisk>,
+    journal: ResumeJournal,
     directories: StateDirectories,
     /// Whether a call of `close` is due.
     is_open: bool,
@@ -60,34 +65,46 @@ struct OnDiskState<S: OnDisk> {
     /// The thread that writes a copy, or did so last.
     copier: Option<JoinHandle<()>>,
     restoring: Option<(SnapshotHeader, RestoreProgress)>,
+    /// The index of the node's latest snapshot, and the mark of the one that is about to replace it.
+    snapshot_index: u64,
+    packed_mark: Option<String>,
 }
 
-impl<S: OnDisk> OnDiskState<S> {
+impl OnDiskState {
     /// Returns the state machine for a command or a query. Without a snapshot, it begins in an empty
-    /// directory.
-    fn live(&mut self) -> Result<&mut S, String> {
+    /// directory, unless it can resume.
+    fn live(&mut self) -> Result<&mut dyn OnDisk, String> {
         if !self.is_live {
             self.close();
             self.directories.claim_root().map_err(|error| self.unusable(&error))?;
-            let can_resume =
-                self.restoring.is_none() && self.machine.can_resume(&self.directories.path(CURRENT));
-            let cleared = if can_resume { self.directories.remove_leftovers() } else { self.clear_current() };
-            cleared.map_err(|error| self.unusable(&error))?;
-            self.open()?;
+            self.open_without_snapshot()?;
             self.is_live = true;
         }
-        Ok(&mut self.machine)
+        Ok(&mut *self.machine)
+    }
+
+    fn open_without_snapshot(&mut self) -> Result<(), String> {
+        if self.restoring.is_none() {
+            self.directories.remove_leftovers().map_err(|error| self.unusable(&error))?;
+            if self.machine.can_resume(&self.directories.path(CURRENT)) {
+                return self.open().map(drop);
+            }
+            if self.directories.resume_options().is_some_and(|options| options.has_segment(INITIAL)) {
+                let Err(reason) = self.open_at(INITIAL) else { return Ok(()) };
+                tracing::info!(folder = %self.directories.root().display(), reason, "replaying the log");
+                self.close();
+            }
+        }
+        self.clear_current().map_err(|error| self.unusable(&error))?;
+        self.open()?;
+        self.resume(INITIAL, INITIAL)
     }
 
     /// Leaves the current directory empty.
     fn clear_current(&mut self) -> io::Result<()> {
-        match &mut self.restoring {
-            None => self.directories.remove_leftovers()?,
-            Some((_, restoring @ RestoreProgress::Current)) => {
-                self.directories.rename(CURRENT, UNPACKED)?;
-                *restoring = RestoreProgress::Moved;
-            }
-            Some(_) => {}
+        if let Some((_, restoring @ RestoreProgress::Current)) = &mut self.restoring {
+            self.directories.rename(CURRENT, UNPACKED)?;
+            *restoring = RestoreProgress::Moved;
         }
         self.directories.move_to_previous()?;
         self.directories.empty(CURRENT).map(drop)
@@ -100,6 +117,7 @@ impl<S: OnDisk> OnDiskState<S> {
 
     fn close(&mut self) {
         self.await_copy();
+        self.journal = ResumeJournal::default();
         if std::mem::take(&mut self.is_open) {
             self.machine.close();
         }
@@ -136,10 +154,57 @@ impl<S: OnDisk> OnDiskState<S> {
             return Err("the folder has no state".to_owned());
         }
         match self.open()? {
-            Some(found) if found == mark || self.machine.resume_from(mark) => Ok(()),
-            Some(found) => Err(format!("`open` returns the mark {found:?}, and the snapshot has {mark:?}")),
+            Some(found) => self.resume(mark, &found),
             None => Err(format!("`open` returns no mark, and the snapshot has {mark:?}")),
         }
+    }
+
+    /// Continues from the snapshot with this mark, with the open state, which has the mark `found`.
+    fn resume(&mut self, mark: &str, found: &str) -> Result<(), String> {
+        let mismatch = || format!("`open` returns the mark {found:?}, and the snapshot has {mark:?}");
+        let Some(options) = self.directories.resume_options() else {
+            return (found == mark || self.machine.resume_from(mark)).then_some(()).ok_or_else(mismatch);
+        };
+        self.journal = ResumeJournal::open(options, mark, found)
+            .map_err(|reason| format!("{}: {reason}", mismatch()))?;
+        match self.journal.version {
+            0 => Ok(()),
+            version => self.machine.run_version(version),
+        }
+    }
+
+    /// Applies the commands that the state does not include yet, and returns the results of all.
+    fn apply(&mut self, batch: &[Committed<'_>]) -> Result<Vec<Bytes>, String> {
+        self.live()?;
+        let mut results = self.journal.replay(batch)?;
+        let new = &batch[results.len()..];
+        if !new.is_empty() {
+            let digest = self.journal.is_recording().then(|| self.digest());
+            let new_results = self.machine.apply(new)?;
+            digest.into_iter().for_each(|digest| self.journal.record_commands(new, &new_results, digest));
+            results.extend(new_results);
+        }
+        self.applied = batch.last().map_or(self.applied, |last| last.index);
+        Ok(results)
+    }
+
+    fn run_version(&mut self, version: u32) -> Result<(), String> {
+        self.live()?;
+        if version <= self.journal.version {
+            return self.journal.skip_versions(version);
+        }
+        if self.journal.is_recording() {
+            self.journal.record_version(version, self.digest());
+        }
+        self.machine.run_version(version)
+    }
+
+    /// Before the first command, only some servers have opened their state.
+    fn digest(&self) -> u64 {
+        if self.applied == LogIndex::ZERO {
+            return 0;
+        }
+        self.journal.replayed_digest().unwrap_or_else(|| self.machine.digest())
     }
 
     /// Replaces the current state by the unpacked one.
@@ -160,28 +225,30 @@ impl<S: OnDisk> OnDiskState<S> {
     }
 }
 
-impl<S: OnDisk> Drop for OnDiskState<S> {
+impl Drop for OnDiskState {
     fn drop(&mut self) {
         self.close();
     }
 }
 
 /// An [`OnDisk`] state machine as the replica sees it.
-pub(in super::super) struct OnDiskMachine<S: OnDisk> {
-    /// The first piece of the snapshot that is being taken, until it is asked for.
+pub(in super::super) struct OnDiskMachine {
+    /// The first piece of the snapshot that is being taken, until it is asked for, and its mark.
     head: Option<Bytes>,
+    mark: Option<String>,
     taking: Option<SnapshotProgress>,
     is_compared: bool,
     /// A query may have to open the state.
-    state: RefCell<OnDiskState<S>>,
+    state: RefCell<OnDiskState>,
     pub(in super::super) errors: ErrorSlot,
     is_simulated: bool,
 }
 
-impl<S: OnDisk> OnDiskMachine<S> {
-    pub(in super::super) fn new(machine: S, place: DirectoryLocation) -> OnDiskMachine<S> {
+impl OnDiskMachine {
+    pub(in super::super) fn new(machine: impl OnDisk, place: DirectoryLocation) -> OnDiskMachine {
         let state = OnDiskState {
-            machine,
+            machine: Box::new(machine),
+            journal: ResumeJournal::default(),
             directories: StateDirectories::new(place),
             is_open: false,
             is_live: false,
@@ -189,12 +256,22 @@ impl<S: OnDisk> OnDiskMachine<S> {
             applied: LogIndex::ZERO,
             copier: None,
             restoring: None,
+            snapshot_index: 0,
+            packed_mark: None,
         };
         let (state, errors) = (RefCell::new(state), ErrorSlot::new());
-        OnDiskMachine { head: None, taking: None, is_compared: false, state, errors, is_simulated: false }
+        OnDiskMachine {
+            head: None,
+            mark: None,
+            taking: None,
+            is_compared: false,
+            state,
+            errors,
+            is_simulated: false,
+        }
     }
 
-    pub(super) fn simulated(machine: S, folder: &Path) -> OnDiskMachine<S> {
+    pub(super) fn simulated(machine: impl OnDisk, folder: &Path) -> OnDiskMachine {
         let place = DirectoryLocation::default();
         place.choose(folder, "simulated");
         OnDiskMachine {
@@ -204,9 +281,41 @@ impl<S: OnDisk> OnDiskMachine<S> {
         }
     }
 
+    /// Returns the state machine if it is of this type.
+    pub(in super::super) fn of(machine: &dyn StateMachine) -> Option<&OnDiskMachine> {
+        machine.is_on_disk().then(|| machine.as_any()?.downcast_ref())?
+    }
+
+    /// Whether to call [`OnDiskMachine::save`]. Only the final save waits for a snapshot's copy.
+    pub(in super::super) fn is_save_due(&self, is_final: bool) -> bool {
+        let state = self.state.borrow();
+        let is_copying = self.taking.is_some() || state.copier.as_ref().is_some_and(|it| !it.is_finished());
+        state.journal.is_save_due(is_final) && (is_final || !is_copying)
+    }
+
+    /// Saves the state without copying it.
+    pub(in super::super) fn save(&self) {
+        let mark = random_hex();
+        self.change(|state| {
+            state.await_copy();
+            if state.journal.prepare_save(&mark) { state.machine.save(&mark) } else { Ok(()) }
+        });
+    }
+
+    /// Takes the index of the node's latest snapshot, and compacts the journal if that has changed. Call this
+    /// also before each piece, so that an earlier change is not taken for the completion of that snapshot.
+    pub(in super::super) fn note_snapshot(&self, index: u64) {
+        let state = &mut *self.state.borrow_mut();
+        if std::mem::replace(&mut state.snapshot_index, index) != index
+            && let Some(mark) = state.packed_mark.take()
+        {
+            state.journal.compact(&mark);
+        }
+    }
+
     /// Changes the state. Returns `None` after an error, which it reports.
-    fn change<T>(&mut self, change: impl FnOnce(&mut OnDiskState<S>) -> Result<T, String>) -> Option<T> {
-        let state = self.state.get_mut();
+    fn change<T>(&self, change: impl FnOnce(&mut OnDiskState) -> Result<T, String>) -> Option<T> {
+        let state = &mut *self.state.borrow_mut();
         // The change may panic.
         let was_suspect = std::mem::replace(&mut state.is_suspect, true);
         let result = self.errors.check(change(state))?;
@@ -222,12 +331,19 @@ impl<S: OnDisk> OnDiskMachine<S> {
         let mark = if self.is_simulated { format!("{:032x}", applied.0) } else { random_hex() };
         let saved = self.change(|state| {
             state.await_copy();
-            state.live()?.save(&mark)?;
+            state.live()?;
+            if state.journal.is_replaying() {
+                return Ok(false);
+            }
+            state.journal.prepare_snapshot(&mark);
+            state.machine.save(&mark)?;
             state.directories.remove_previous();
-            Ok(())
+            Ok(true)
         });
-        if saved.is_none() {
-            return;
+        match saved {
+            None => return,
+            Some(false) => return self.taking = Some(SnapshotProgress::Failed(AHEAD_OF_LOG.to_owned())),
+            Some(true) => self.mark = Some(mark.clone()),
         }
         self.head = Some(SnapshotHeader { applied, mark }.encode());
         self.taking = Some(self.begin_copy().unwrap_or_else(SnapshotProgress::Failed));
@@ -269,18 +385,17 @@ impl<S: OnDisk> OnDiskMachine<S> {
             },
             other => return self.taking = other,
         };
+        if copied.is_err() {
+            // The files may be corrupt.
+            self.state.get_mut().journal.remove_files();
+        }
         self.taking = Some(copied.map_or_else(SnapshotProgress::Failed, SnapshotProgress::Packing));
     }
 }
 
-impl<S: OnDisk> StateMachine for OnDiskMachine<S> {
+impl StateMachine for OnDiskMachine {
     fn apply(&mut self, batch: &[Committed<'_>]) -> Vec<Bytes> {
-        self.change(|state| {
-            let results = state.live()?.apply(batch)?;
-            state.applied = batch.last().map_or(state.applied, |last| last.index);
-            Ok(results)
-        })
-        .unwrap_or_default()
+        self.change(|state| state.apply(batch)).unwrap_or_default()
     }
 
     fn query(&self, query: &Bytes) -> Bytes {
@@ -289,13 +404,15 @@ impl<S: OnDisk> StateMachine for OnDiskMachine<S> {
     }
 
     fn version_raised(&mut self, version: u32) {
-        self.change(|state| state.live()?.run_version(version));
+        self.change(|state| state.run_version(version));
     }
 
-    /// Before the first command, only some servers have opened their state.
     fn digest(&self) -> u64 {
-        let state = self.state.borrow();
-        if state.applied == LogIndex::ZERO { 0 } else { state.machine.digest() }
+        self.state.borrow().digest()
+    }
+
+    fn as_any(&self) -> Option<&dyn Any> {
+        Some(self)
     }
 
     fn takes_snapshots(&self) -> bool {
@@ -317,10 +434,14 @@ impl<S: OnDisk> StateMachine for OnDiskMachine<S> {
         self.poll_copy();
         match self.taking.as_mut()? {
             SnapshotProgress::Copying(_) | SnapshotProgress::Deferred(_) => Some(Bytes::new()),
-            SnapshotProgress::Packing(packer) => packer.next_piece().unwrap_or_else(|error| {
-                self.taking = Some(SnapshotProgress::Failed(error.to_string()));
+            SnapshotProgress::Packing(packer) => {
+                match packer.next_piece() {
+                    Ok(Some(piece)) => return Some(piece),
+                    Ok(None) => self.state.get_mut().packed_mark.clone_from(&self.mark),
+                    Err(error) => self.taking = Some(SnapshotProgress::Failed(error.to_string())),
+                }
                 None
-            }),
+            }
             SnapshotProgress::Failed(_) => None,
         }
     }
@@ -398,6 +519,7 @@ impl<S: OnDisk> StateMachine for OnDiskMachine<S> {
                 state.directories.remove_previous();
             }
             state.applied = head.applied;
+            state.journal.compact(&head.mark);
             Ok(())
         });
         Ok(())

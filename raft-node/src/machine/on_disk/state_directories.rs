@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use std::time::{Instant, SystemTime};
 
+use raft_core::types::{Incarnation, LogIndex};
 use raft_fork::sync::Mutex;
 use raft_platform::fs::{remove_dir_all, remove_file, rename, sync_directory};
 use raft_platform::permissions::{create_dir, create_with};
@@ -33,10 +34,24 @@ const REPLACED_SNAPSHOT: &str = "snapshot";
 /// A former state, while it is being removed.
 const DISCARDED: &str = "discarded";
 
+/// The directory of a state's journal, and what the node knows of its log at the start.
+#[derive(Clone, Debug)]
+pub(in super::super) struct ResumeOptions {
+    pub(in super::super) directory: PathBuf,
+    /// Identifies the log. An object's directory can outlast it.
+    pub(in super::super) incarnation: Incarnation,
+    /// The stored commit index. The replica neither reads nor freezes the state before it.
+    pub(in super::super) commit_index: LogIndex,
+    /// The bytes of commands between two saves.
+    pub(in super::super) save_interval: u64,
+}
+
 /// The location of a state's directories, set when the node starts. Clones share it.
 #[derive(Clone, Debug, Default)]
 pub(in super::super) struct DirectoryLocation {
     root: Arc<OnceLock<PathBuf>>,
+    /// Set if the state is also saved between snapshots.
+    pub(in super::super) resume_options: Arc<OnceLock<ResumeOptions>>,
     /// Where this process last kept a state that healing replaces, and when.
     replaced: Arc<Mutex<Option<(PathBuf, Instant)>>>,
 }
@@ -102,6 +117,10 @@ impl StateDirectories {
     /// The directory that has all others.
     pub(super) fn root(&self) -> &Path {
         self.place.get().unwrap_or(&self.temporary)
+    }
+
+    pub(super) fn resume_options(&self) -> Option<&ResumeOptions> {
+        self.place.resume_options.get()
     }
 
     pub(super) fn path(&self, name: &str) -> PathBuf {

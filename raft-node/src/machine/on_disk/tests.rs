@@ -12,6 +12,8 @@ use super::super::tests::wrappers::threaded;
 use super::snapshot_format::{DirectoryUnpacker, SnapshotHeader};
 use super::{CopyTask, DirectoryLocation, OnDisk, OnDiskMachine};
 
+mod resuming;
+
 /// The commands, one after the other. It saves them and its mark in two files of a directory of its own.
 #[derive(Clone, Default)]
 struct FileBackedList {
@@ -59,13 +61,13 @@ impl OnDisk for FileBackedList {
     }
 }
 
-fn start_with(diary: FileBackedList, data_dir: &Path) -> OnDiskMachine<FileBackedList> {
+fn start_with(diary: FileBackedList, data_dir: &Path) -> OnDiskMachine {
     let place = DirectoryLocation::default();
     place.choose(data_dir, "diary");
     OnDiskMachine::new(diary, place)
 }
 
-fn start(data_dir: &Path) -> OnDiskMachine<FileBackedList> {
+fn start(data_dir: &Path) -> OnDiskMachine {
     start_with(FileBackedList::default(), data_dir)
 }
 
