@@ -39,6 +39,10 @@ pub const MAX_TTL: Duration = Duration::from_secs(10 * 366 * 24 * 3600);
 /// A grace period is the lease's TTL, but with the lease clock at most this long.
 const MAX_GRACE_PERIOD: Duration = Duration::from_secs(60);
 
+/// The time between two commands that expire leases, so that expiries share a sync. With TTLs below a second,
+/// it is a tenth of the shortest one.
+const MAX_EXPIRY_INTERVAL: Duration = Duration::from_millis(100);
+
 /// The name of a lease: a positive number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
@@ -390,15 +394,19 @@ impl Leases {
     /// When to call [`due`](Leases::due) and [`due_tick`](Leases::due_tick) next.
     pub(super) fn next_due(&self) -> Option<Time> {
         let timers = &self.timers;
+        let earliest = timers.last_expiry + (self.shortest_ttl()? / 10).min(MAX_EXPIRY_INTERVAL);
         let first = timers.due.first().filter(|_| timers.ending.is_empty());
         let expiry = first.map(|(due, _)| Time::ZERO + due.since(Time::ZERO + timers.ticks.gain));
-        Some(Time::sooner(expiry, self.next_tick())? + timers.paused)
+        Some(Time::sooner(expiry.map(|expiry| expiry.max(earliest)), self.next_tick())? + timers.paused)
+    }
+
+    fn shortest_ttl(&self) -> Option<Duration> {
+        self.ttls.first_key_value().map(|(ttl_ms, _)| Duration::from_millis(*ttl_ms))
     }
 
     /// `None` without a clock, without leases, and while this leader's last tick is not applied.
     fn next_tick(&self) -> Option<Time> {
-        let (shortest_ttl, _) = self.ttls.first_key_value().filter(|_| self.clock.is_some())?;
-        self.timers.next_tick(Duration::from_millis(*shortest_ttl))
+        self.timers.next_tick(self.shortest_ttl().filter(|_| self.clock.is_some())?)
     }
 
     /// A tick with the time since the last one.
@@ -433,7 +441,12 @@ impl Leases {
         }
         for _ in 0..Self::MAX_SCANNED_TIMERS {
             let first = self.timers.due.first().copied();
-            let Some((_, id)) = first.filter(|(due, _)| *due <= self.timers.schedule_time()) else { break };
+            let Some((_, id)) = first.filter(|(due, _)| *due <= self.timers.schedule_time()) else {
+                if !over.is_empty() {
+                    self.timers.last_expiry = self.timers.now;
+                }
+                break;
+            };
             if over.len() == Self::MAX_EXPIRED_LEASES || keys >= Self::MAX_EXPIRED_KEYS {
                 break;
             }
@@ -526,6 +539,33 @@ mod tests {
             });
             assert_eq!(expired, Some(expected));
         }
+    }
+
+    /// Grants leases at these times, and returns the time and size of each command that expires some.
+    fn expiries(ttl_ms: u64, grants: &[u64]) -> Vec<(u64, usize)> {
+        let mut leases = Leases::default();
+        let mut commands = Vec::new();
+        for ms in 0..2 * ttl_ms {
+            let now = Time::from_micros(ms * 1000);
+            leases.time_is(now);
+            for (id, _) in (1..).zip(grants).filter(|(_, at)| **at == ms) {
+                leases.put(LeaseId(id), Lease::granted(ttl_ms, LogIndex(1), None));
+            }
+            if leases.next_due().is_some_and(|due| due <= now) {
+                let expired = leases.due();
+                commands.push((ms, expired.len()));
+                expired.into_iter().for_each(|(id, _)| leases.remove(id));
+            }
+        }
+        commands
+    }
+
+    #[test]
+    fn close_expiries_share_a_command_but_a_single_one_or_a_backlog_does_not_wait() {
+        let grants = [0, 1, 50, 100, 101, 333];
+        assert_eq!(expiries(2000, &grants), [(2000, 1), (2100, 3), (2200, 1), (2333, 1)]);
+        assert_eq!(expiries(50, &[0, 1, 2, 20]), [(50, 1), (55, 2), (70, 1)]);
+        assert_eq!(expiries(1000, &[0; 1500]), [(1000, 1024), (1001, 476)]);
     }
 
     #[derive(Clone, Debug)]

@@ -27,6 +27,8 @@ pub(super) struct LeaseTimers {
     /// When this server last began to lead. Neither time changes what follows, because there may be millions
     /// of leases.
     pub(super) restarted: Time,
+    /// When this server last appended a command that expires all leases that were due.
+    pub(super) last_expiry: Time,
     pub(super) ticks: TickTimer,
     ends: BTreeMap<LeaseId, Timer>,
     /// When to check each lease, on the clock of [`LeaseTimers::schedule_time`]. Without `ending`.
@@ -125,7 +127,15 @@ impl LeaseTimers {
     /// Encodes each id and time as the difference to the one before, because there may be millions, and each
     /// piece of a recording has them all.
     pub(super) fn encode(&self) -> Vec<u8> {
-        let head = (self.now, self.paused, self.restored, self.restarted, self.ticks, &self.ending);
+        let head = (
+            self.now,
+            self.paused,
+            self.restored,
+            self.restarted,
+            self.last_expiry,
+            self.ticks,
+            &self.ending,
+        );
         let mut out = encoding::append(&head, Vec::new());
         let (mut last_id, mut last_end, mut last_delay) = (0, 0, 0);
         for (id, Timer { end, due }) in &self.ends {
@@ -139,10 +149,18 @@ impl LeaseTimers {
     }
 
     pub(super) fn decode(encoded: &[u8]) -> Option<LeaseTimers> {
-        let ((now, paused, restored, restarted, ticks, ending), mut rest) =
+        let ((now, paused, restored, restarted, last_expiry, ticks, ending), mut rest) =
             postcard::take_from_bytes(encoded).ok()?;
-        let mut timers =
-            LeaseTimers { now, paused, restored, restarted, ticks, ending, ..LeaseTimers::default() };
+        let mut timers = LeaseTimers {
+            now,
+            paused,
+            restored,
+            restarted,
+            last_expiry,
+            ticks,
+            ending,
+            ..LeaseTimers::default()
+        };
         let (mut id, mut end, mut delay) = (LeaseId(0), 0_u64, 0_u64);
         while !rest.is_empty() {
             let ((step, later, longer), after) = postcard::take_from_bytes::<(u64, i64, i64)>(rest).ok()?;
