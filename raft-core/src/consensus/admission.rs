@@ -262,6 +262,7 @@ impl Admission {
         self.introduced.retain(|id, _| before.contains(id) || !next.contains(id));
     }
 
+    #[inline]
     pub(super) fn deadline(&self) -> Option<Time> {
         if self.unanswered.is_empty() && self.other_clusters.expiries.is_empty() {
             return None;
@@ -274,7 +275,8 @@ impl Admission {
         self.unanswered.values_mut().for_each(|due| *due = at);
     }
 
-    pub(super) fn disconnected(&mut self, peer: &NodeId) {
+    pub(super) fn disconnected(&mut self, peer: &NodeId, now: Time) {
+        self.expire_other_cluster(peer, now);
         self.unanswered.remove(peer);
         // A leader names another disk only while it is there: the member may return with its earlier one.
         self.introduced.retain(|id, introduction| id != peer || !introduction.is_another_disk);

@@ -219,8 +219,7 @@ impl Consensus {
     /// without waiting for the timeout. That is safe, because Raft allows an election at any time.
     pub(crate) fn peer_disconnected(&mut self, peer: &NodeId, process_died: bool) {
         self.connected.remove(peer);
-        self.admission.disconnected(peer);
-        self.admission.expire_other_cluster(peer, self.now);
+        self.admission.disconnected(peer, self.now);
         self.levels.disconnected(peer);
         self.forget_latency_of(peer);
         if !process_died || self.leader() != Some(peer) {

@@ -67,6 +67,16 @@ impl Replica {
         self.writes.uncommitted_since = (commit < consensus.log.last_index()).then(|| {
             self.writes.uncommitted_since.filter(|(index, _)| *index == commit).unwrap_or((commit, self.now))
         });
+        // Neither a stall nor a suspension is shorter than an election timeout.
+        let progressed = self.writes.uncommitted_since.map_or(self.now, |(_, since)| since);
+        if now > progressed + consensus.timing.election_timeout_max || !self.accepts_renewals() {
+            self.check_for_outage(now);
+        }
+    }
+
+    #[cold]
+    fn check_for_outage(&mut self, now: Time) {
+        let consensus = &self.consensus;
         let elapsed = now.since(self.now);
         // Only a server without peers is idle for that long. Any other was suspended.
         let was_suspended = elapsed > consensus.timing.election_timeout_max
@@ -76,18 +86,21 @@ impl Replica {
         }
     }
 
-    /// Whether the cluster accepts and commits commands, as far as this server can tell. A leader with a full
-    /// disk refuses them, and remains the leader only if its followers' disks are full too.
-    #[inline]
+    /// Whether the cluster accepts and commits commands, as far as this server can tell.
     fn can_commit_renewals(&self, now: Time) -> bool {
         let consensus = &self.consensus;
         let is_stalled = self.writes.uncommitted_since.is_some_and(|(index, since)| {
             index == consensus.commit_index && now.since(since) > consensus.commit_timeout()
         });
-        consensus.leader().is_some()
-            && !consensus.is_transferring()
-            && !consensus.disk.is_full()
-            && !is_stalled
+        self.accepts_renewals() && !is_stalled
+    }
+
+    /// A leader with a full disk refuses commands, and remains the leader only if its followers' disks are
+    /// full too.
+    #[inline]
+    fn accepts_renewals(&self) -> bool {
+        let consensus = &self.consensus;
+        consensus.leader().is_some() && !consensus.is_transferring() && !consensus.disk.is_full()
     }
 
     /// The index that a part has to apply before its timers run. `None` if no timers may run.

@@ -41,7 +41,7 @@ impl Admission {
     }
 
     /// Limits how long a handshake counts, because its connection has ended.
-    pub(in super::super) fn expire_other_cluster(&mut self, peer: &NodeId, now: Time) {
+    pub(super) fn expire_other_cluster(&mut self, peer: &NodeId, now: Time) {
         if let Some(expiry) = self.other_clusters.expiries.get_mut(peer) {
             *expiry = (now + REFUSAL_TTL).min(*expiry);
         }

@@ -279,6 +279,7 @@ impl Replica {
     /// Drops the transfer if this server does not need the snapshot any more, because it has caught up
     /// through the log, leads, or follows another history. This has to happen before entries are applied:
     /// this server may then take its own snapshot at the same index, which uses the same file.
+    #[inline]
     pub(in super::super) fn abandon_superseded(&mut self) {
         let commit_index = self.consensus.commit_index;
         // A leader has all committed entries (paper §5.4), and advances its commit index only by counting
