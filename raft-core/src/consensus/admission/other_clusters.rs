@@ -9,7 +9,7 @@
 //! The cluster that began with one voter is the one that stops. It keeps its leader and its data, serves
 //! stale reads, and continues once the other cluster has stopped or has removed this server.
 
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::BTreeMap;
 use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -29,7 +29,8 @@ pub(super) struct OtherClusters {
     /// The servers of other clusters that have this one as a member, and when each stops counting.
     pub(super) expiries: BTreeMap<NodeId, Time>,
     /// Non-voters that know a disk of this server, or that it expects as members and that have other peers.
-    known_to: BTreeSet<NodeId>,
+    /// The value is true for the former.
+    known_to: BTreeMap<NodeId, bool>,
 }
 
 impl Admission {
@@ -37,7 +38,7 @@ impl Admission {
     /// which was bootstrapped without it.
     #[must_use]
     pub fn peer_in_earlier_cluster(&self) -> Option<&NodeId> {
-        self.other_clusters.expiries.keys().find(|peer| self.other_clusters.known_to.contains(*peer))
+        self.other_clusters.expiries.keys().find(|peer| self.other_clusters.known_to.contains_key(*peer))
     }
 
     /// Limits how long a handshake counts, because its connection has ended.
@@ -70,12 +71,13 @@ impl Consensus {
     #[cold]
     fn yields_to_other_cluster(&self) -> bool {
         let current = self.configuration();
-        // Such a cluster is meant to replace another, and names its voters' disks.
+        let OtherClusters { expiries, known_to } = &self.admission.other_clusters;
+        // A recovered cluster names its voters' disks. It is meant to replace the one that knew them before.
         let is_recovered = current.members().all(|(id, it)| !current.votes(id) || it.incarnation.is_some());
+        let replaces_it = is_recovered && expiries.keys().any(|id| known_to.get(id) == Some(&true));
         // Some of a peer list may have joined this cluster while a majority bootstrapped the other.
-        let others = self.admission.other_clusters.expiries.keys();
-        let learners = others.filter(|id| current.contains(id) && !current.votes(id)).count();
-        !is_recovered && (self.has_always_voted_alone() || learners > current.members().count() / 2)
+        let learners = expiries.keys().filter(|id| current.contains(id) && !current.votes(id)).count();
+        !replaces_it && (self.has_always_voted_alone() || learners > current.members().count() / 2)
     }
 
     fn is_known_voter(&self, peer: &NodeId) -> bool {
@@ -112,10 +114,11 @@ impl Consensus {
         }
         let has_peers = self.expects_as_member(peer) && disks.iter().any(|(id, _)| id != peer);
         let known_to = &mut self.admission.other_clusters.known_to;
-        if !has_peers && disks.of(&self.id).is_none() {
+        let knows_disk = disks.of(&self.id).is_some();
+        if !has_peers && !knows_disk {
             known_to.remove(peer);
         } else if known_to.len() < Configuration::MAX_MEMBERS {
-            known_to.insert(peer.clone());
+            known_to.insert(peer.clone(), knows_disk);
         }
     }
 }
