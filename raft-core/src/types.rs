@@ -256,16 +256,47 @@ impl Level {
     /// Adds the records of each member's durable position (`consensus/disk_rollback.rs`).
     pub const RUNS: Level = Level(2);
 
-    /// Adds transactions and leases to the store, with the properties of each key that they need. Adds access
-    /// tokens.
+    /// The state hash includes the state machine's digest (`replica/hash_chain.rs`).
+    pub(crate) const STATE_DIGESTS: Level = Level(2);
+
+    /// Adds transactions and leases to the store, with the properties of each key that they need.
     pub const TRANSACTIONS: Level = Level(3);
 
-    /// Adds objects beside the store, more permissions for access tokens, and the store's
-    /// [`Request`](crate::kv::Request).
+    /// Adds access tokens, and commands that name their caller.
+    #[doc(hidden)]
+    pub const ACCESS_TOKENS: Level = Level(3);
+
+    /// A leader can tell a follower that a forwarded command needs a higher level.
+    pub(crate) const VERSION_REFUSALS: Level = Level(3);
+
+    /// Adds the backup role, and lets the store check the prefixes of tokens for leases.
     pub const RIGHTS: Level = Level(4);
+
+    /// Adds objects beside the store (`parts/`).
+    pub const SHARED_OBJECTS: Level = Level(4);
+
+    /// Adds the store's [`Request`](crate::kv::Request).
+    pub const STORE_REQUESTS: Level = Level(4);
+
+    /// A Rust `App` reads the floats in its commands exactly.
+    #[doc(hidden)]
+    pub const EXACT_FLOATS: Level = Level(4);
+
+    /// Nodes serve their event history. This needs only the queried node to understand it.
+    #[doc(hidden)]
+    pub const EVENT_HISTORY: Level = Level(4);
 
     /// The store never generates a lease id twice (`kv/lease_ids.rs`).
     pub const UNIQUE_IDS: Level = Level(5);
+
+    /// Servers store and compare their lineages (`consensus/forks.rs`).
+    pub(crate) const FORK_DETECTION: Level = Level(5);
+
+    /// The log records the outcomes of an object's commands (`parts/outcome_records.rs`).
+    pub(crate) const OUTCOME_RECORDS: Level = Level(5);
+
+    /// An object can migrate to a later version (`replica/object_registration.rs`).
+    pub(crate) const OBJECT_MIGRATIONS: Level = Level(5);
 
     /// Nodes respond to pings on their connections. This needs only the two peers to understand it.
     pub const PINGS: Level = Level(5);

@@ -9,9 +9,9 @@
 //!
 //! A revision is a log index. So revisions grow as etcd's do, but with gaps.
 //!
-//! While a cluster is below [`Level::RIGHTS`](raft_core::types::Level::RIGHTS), during a rolling upgrade,
-//! `Compact` and `ignore_lease` fail with [`Error::NOT_CAPABLE`]. The other calls use older commands, and
-//! some need one more read.
+//! While a cluster is below [`Level::STORE_REQUESTS`](raft_core::types::Level::STORE_REQUESTS), during a
+//! rolling upgrade, `Compact` and `ignore_lease` fail with [`Error::NOT_CAPABLE`]. The other calls use older
+//! commands, and some need one more read.
 #![forbid(unsafe_code)]
 
 mod backend;

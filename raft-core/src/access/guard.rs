@@ -298,7 +298,7 @@ impl StateMachine for AccessGuard {
                 change.strip_prefix(&[TAG_CHANGE]).and_then(decode).map_or(Level::FIRST, Change::level)
             }
         };
-        needed.max(Level::TRANSACTIONS)
+        needed.max(Level::ACCESS_TOKENS)
     }
 
     fn is_repeatable(&self, command: &Bytes) -> bool {

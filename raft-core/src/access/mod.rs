@@ -217,10 +217,10 @@ impl Change {
     fn level(self) -> Level {
         match self {
             Change::Add { name: _, token: Token { role, prefixes: _, hash: _ } } => match role {
-                TokenRole::Read | TokenRole::Write | TokenRole::Admin => Level::TRANSACTIONS,
+                TokenRole::Read | TokenRole::Write | TokenRole::Admin => Level::ACCESS_TOKENS,
                 TokenRole::Backup => Level::RIGHTS,
             },
-            Change::Revoke { name: _ } | Change::Require(_) => Level::TRANSACTIONS,
+            Change::Revoke { name: _ } | Change::Require(_) => Level::ACCESS_TOKENS,
         }
     }
 }

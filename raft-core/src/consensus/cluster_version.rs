@@ -76,10 +76,12 @@ impl KnownLevels {
             Message::Disks { disks, .. } if let Some(extension) = &disks.extension => {
                 self.may_send(peer, extension.level())
             }
-            Message::Disks { disks, .. } if disks.lineage.is_some() => self.may_send(peer, Level::UNIQUE_IDS),
+            Message::Disks { disks, .. } if disks.lineage.is_some() => {
+                self.may_send(peer, Level::FORK_DETECTION)
+            }
             Message::Disks { .. } => self.may_send(peer, Level::RUNS),
             Message::ForwardReply { outcome: ForwardOutcome::LevelTooLow(_), .. } => {
-                self.may_send(peer, Level::TRANSACTIONS)
+                self.may_send(peer, Level::VERSION_REFUSALS)
             }
             Message::AppendEntries(append) => {
                 append.entries.iter().all(|entry| self.can_read_entry(peer, entry))

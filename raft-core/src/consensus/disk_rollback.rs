@@ -107,7 +107,7 @@ impl Consensus {
     /// Sends a peer the positions of the members' disks and this server's lineage, as far as it understands
     /// them.
     pub(super) fn share_disks_with(&mut self, peer: &NodeId) {
-        let lineage = self.levels.may_send(peer, Level::UNIQUE_IDS).then(|| self.lineage());
+        let lineage = self.levels.may_send(peer, Level::FORK_DETECTION).then(|| self.lineage());
         self.send_disks(peer, lineage, None);
     }
 
@@ -374,7 +374,7 @@ mod tests {
     #[test]
     fn a_non_member_that_has_missed_the_committed_term_reports_nothing() {
         // Below that level, a member of an older release may have the term's entries without its id.
-        for (level, is_ignored) in [(Level::UNIQUE_IDS, true), (Level::RUNS, false)] {
+        for (level, is_ignored) in [(Level::FORK_DETECTION, true), (Level::RUNS, false)] {
             let members = Configuration::new(["n1", "n2", "n3"].map(named));
             let supported = Level::LATEST;
             let mut server = Consensus::new(Start { admitted: true, supported, level, ..start(members) });

@@ -108,7 +108,7 @@ impl Consensus {
         // Below that level, a member may have the term's entries without its id.
         let term = self.last_committed().term;
         let is_left_behind = !is_member
-            && self.levels.may_store(Level::UNIQUE_IDS)
+            && self.levels.may_store(Level::FORK_DETECTION)
             && self.lineages.terms.id_of(term).is_some_and(|id| theirs.terms.lack(term, id));
         is_left_behind || theirs.has_forked_from(&self.lineage())
     }
@@ -150,7 +150,7 @@ impl Consensus {
     }
 
     pub(super) fn has_lineage_to_store(&self) -> bool {
-        self.lineages.is_unstored && self.levels.may_store(Level::UNIQUE_IDS)
+        self.lineages.is_unstored && self.levels.may_store(Level::FORK_DETECTION)
     }
 
     /// Returns all known terms if they must be stored. They precede their entries in the log.
@@ -181,7 +181,7 @@ impl Consensus {
     }
 
     fn note_term(&mut self, term: Term, start: TermStart) {
-        if self.supported_level() >= Level::UNIQUE_IDS {
+        if self.supported_level() >= Level::FORK_DETECTION {
             self.lineages.terms.insert(term, start);
             self.lineages.is_unstored = true;
         }
@@ -189,7 +189,7 @@ impl Consensus {
 
     /// Sends this server's lineage to a peer that understands it.
     pub(super) fn share_lineage_with(&mut self, peer: &NodeId) {
-        if self.levels.may_send(peer, Level::UNIQUE_IDS) {
+        if self.levels.may_send(peer, Level::FORK_DETECTION) {
             self.share_disks_with(peer);
         }
     }
@@ -226,7 +226,8 @@ impl Consensus {
         // The peer's level is unknown for a moment after it has connected, but it is at least the cluster's.
         if let Some((term, round)) = message.round_mut()
             && let Some(id) = self.lineages.terms.id_of(term)
-            && (self.levels.known() >= Level::UNIQUE_IDS || self.levels.may_send(to, Level::UNIQUE_IDS))
+            && (self.levels.known() >= Level::FORK_DETECTION
+                || self.levels.may_send(to, Level::FORK_DETECTION))
         {
             round.add_term_id(id);
         }
@@ -240,7 +241,7 @@ impl Consensus {
         let Some((term, round)) = message.round_mut() else { return true };
         let Some(id) = round.term_id() else { return true };
         let is_known = self.lineages.terms.id_of(term) == Some(id);
-        let is_accepted = if is_known || self.supported_level() < Level::UNIQUE_IDS {
+        let is_accepted = if is_known || self.supported_level() < Level::FORK_DETECTION {
             true
         } else if is_from_leader {
             self.check_new_leader(from, term, id)

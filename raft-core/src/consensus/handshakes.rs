@@ -79,7 +79,7 @@ impl Consensus {
     pub fn disk_report(&self, understood: Level) -> DiskReport {
         let understood = understood.min(self.supported_level());
         let disks = if understood >= Level::RUNS { self.all_disks() } else { DiskRecords::default() };
-        let lineage = (understood >= Level::UNIQUE_IDS).then(|| self.lineage());
+        let lineage = (understood >= Level::FORK_DETECTION).then(|| self.lineage());
         DiskReport {
             incarnation: self.incarnation,
             level: self.levels.known(),

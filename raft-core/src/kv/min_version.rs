@@ -31,7 +31,7 @@ fn of_request(request: &Request) -> Level {
         | Request::KeepAll { leases: _ }
         | Request::Compact { revision: _ }
         | Request::Query(_)
-        | Request::Hash { revision: _ } => Level::RIGHTS,
+        | Request::Hash { revision: _ } => Level::STORE_REQUESTS,
         Request::BumpRevision { to: _, mark_compacted: _ } => Level::REVISION_BUMPS,
         Request::Tick { previous: _, elapsed_micros: _ } => Level::LEASE_CLOCK,
     }

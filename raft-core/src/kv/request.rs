@@ -21,7 +21,7 @@ use crate::types::LogIndex;
 pub(super) const KIND: u8 = 64;
 
 /// A request to the store. A [read](Request::is_read) is sent as a query. Any other request is sent as a
-/// command, and needs [`Level::RIGHTS`](crate::types::Level::RIGHTS).
+/// command, and needs [`Level::STORE_REQUESTS`](crate::types::Level::STORE_REQUESTS).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Request {

@@ -21,8 +21,8 @@
 //! then           version u8 · 5 u8 · leases with their limits, in the order of their ids
 //! ```
 //!
-//! From [`Level::RIGHTS`](crate::types::Level::RIGHTS) on, a snapshot has the end of the history
-//! (`history_snapshot.rs`):
+//! From [`Level::STORE_REQUESTS`](crate::types::Level::STORE_REQUESTS) on, a snapshot has the end of the
+//! history (`history_snapshot.rs`):
 //!
 //! ```text
 //! first piece    version u8 · 6 u8 · as with 2, then the last compaction and the number of changes

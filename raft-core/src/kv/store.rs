@@ -43,7 +43,7 @@ pub struct Store {
     /// Whether the cluster runs at [`Level::TRANSACTIONS`] or above. Until then, each change of a key
     /// counts as its creation, as if the key had been new.
     pub(super) has_transactions: bool,
-    /// Whether the cluster runs at [`Level::RIGHTS`] or above.
+    /// Whether the cluster runs at [`Level::STORE_REQUESTS`] or above.
     pub(super) has_requests: bool,
     /// The revision of the last compaction; zero if there was none.
     pub(super) compacted: LogIndex,
@@ -351,7 +351,7 @@ impl StateMachine for Store {
             self.shared_after = self.revision;
         }
         self.has_transactions = level >= Level::TRANSACTIONS;
-        self.has_requests = level >= Level::RIGHTS;
+        self.has_requests = level >= Level::STORE_REQUESTS;
         self.leases.ids = (level >= Level::UNIQUE_IDS).then(|| self.leases.ids.take().unwrap_or_default());
         let has_clock = level >= Level::LEASE_CLOCK;
         self.leases.clock = has_clock.then(|| self.leases.clock.take().unwrap_or_default());

@@ -17,10 +17,10 @@
 //! with one that lacks it, and a cluster with one part has the same bytes at every level:
 //!
 //! - A *default* object is in use from the first entry of the log. A cluster has at most one, on all its
-//!   servers. Its store is in use from the store's first command, which needs [`Level::RIGHTS`].
+//!   servers. Its store is in use from the store's first command, which needs [`Level::SHARED_OBJECTS`].
 //! - In all other clusters, the store is in use from the first entry.
-//! - A *shared* object is in use once the log names it. The leader names it at [`Level::RIGHTS`], when all
-//!   members have it (`replica/object_registration.rs`).
+//! - A *shared* object is in use once the log names it. The leader names it at [`Level::SHARED_OBJECTS`],
+//!   when all members have it (`replica/object_registration.rs`).
 
 mod checksums;
 mod object_address;
@@ -225,7 +225,7 @@ impl CompositeMachine {
 
     /// The records of an object, if it needs them at the current level.
     fn records(&mut self, at: usize) -> Option<&mut OutcomeRecords> {
-        self.object_queues[at].records.as_mut().filter(|_| self.store.level() >= Level::UNIQUE_IDS)
+        self.object_queues[at].records.as_mut().filter(|_| self.store.level() >= Level::OUTCOME_RECORDS)
     }
 
     fn default_object(&self) -> Option<usize> {
@@ -290,7 +290,7 @@ impl CompositeMachine {
     /// Whether the store may get commands. Old releases with a default object have no store.
     pub(crate) fn has_store(&self) -> bool {
         !self.store.is_dormant()
-            || (self.store.level() >= Level::RIGHTS
+            || (self.store.level() >= Level::SHARED_OBJECTS
                 && self.in_use().all(|object_queue| object_queue.version > 0))
     }
 
@@ -313,7 +313,7 @@ impl CompositeMachine {
 
     /// Whether the parts apply the log independently. Every server decides the same at each place in the log.
     pub(crate) fn run_independently(&self) -> bool {
-        self.store.level() >= Level::RIGHTS && (self.has_had_shared || self.in_use().next().is_some())
+        self.store.level() >= Level::SHARED_OBJECTS && (self.has_had_shared || self.in_use().next().is_some())
     }
 
     /// Dispatches a command that is not for the store. The store has to have applied the earlier ones,
@@ -522,7 +522,7 @@ impl CompositeMachine {
             Some(addressed) => !addressed.is_of_founding(),
             None => self.default_object().is_some() && machine_command(command).is_some(),
         };
-        needed.max(if is_further_part { Level::RIGHTS } else { Level::FIRST })
+        needed.max(if is_further_part { Level::SHARED_OBJECTS } else { Level::FIRST })
     }
 
     /// The approximate size of all parts that know theirs.

@@ -65,8 +65,8 @@ impl Address {
         Ok(Address { is_default: true, ..Address::shared(name)? })
     }
 
-    /// The address of an object that any cluster can get, from [`Level::RIGHTS`](crate::types::Level::RIGHTS)
-    /// on.
+    /// The address of an object that any cluster can get, from
+    /// [`Level::SHARED_OBJECTS`](crate::types::Level::SHARED_OBJECTS) on.
     ///
     /// # Errors
     /// As [`Address::founding`].

@@ -290,7 +290,7 @@ mod tests {
     #[test]
     fn a_command_is_committed_only_with_the_record_from_the_log() {
         let mut records = OutcomeRecords::default();
-        records.expect(LogIndex(2), None, Level::UNIQUE_IDS);
+        records.expect(LogIndex(2), None, Level::OUTCOME_RECORDS);
         assert_eq!(requests(&mut records, &[1, 2], None), vec![&b"\0\0\0\0\0\0c"[..]], "from before level 5");
         assert!(requests(&mut records, &[2], None).is_empty(), "a follower waits");
         assert_eq!(requests(&mut records, &[2], Some(1)), vec![&b"\x01\0\0\0\0\0c"[..]]);
@@ -302,7 +302,7 @@ mod tests {
         records.add(&entry[..entry.len() - 1]);
         assert!(records.lacks_record(LogIndex(2)));
         records.add(&entry);
-        records.expect(LogIndex(4), None, Level::UNIQUE_IDS);
+        records.expect(LogIndex(4), None, Level::OUTCOME_RECORDS);
         assert_eq!(requests(&mut records, &[2, 4], Some(1)), vec![&b"\x02\0\x01\0\0\0rc"[..]]);
     }
 
@@ -338,7 +338,7 @@ mod tests {
     #[test]
     fn records_of_an_earlier_term_are_prepared_again() {
         let mut records = OutcomeRecords::default();
-        records.expect(LogIndex(2), None, Level::UNIQUE_IDS);
+        records.expect(LogIndex(2), None, Level::OUTCOME_RECORDS);
         requests(&mut records, &[2], Some(1));
         prepare(&mut records, 2, "old");
         assert!(!records.is_ready(Term(3)) && records.take_ready(Term(3)).is_none());
@@ -352,7 +352,7 @@ mod tests {
         let mut records = OutcomeRecords::default();
         let later = Time::ZERO + MAX_RETRY;
         assert!(records.begin_upgrade(Term(1), Time::ZERO));
-        records.expect(LogIndex(2), Some(2), Level::UNIQUE_IDS);
+        records.expect(LogIndex(2), Some(2), Level::OUTCOME_RECORDS);
         assert!(!records.begin_upgrade(Term(2), later), "one is pending");
         records.completed(LogIndex(2), b"a typo");
         assert_eq!(
@@ -362,7 +362,7 @@ mod tests {
         assert!(!records.begin_upgrade(Term(1), later));
         assert!(records.begin_upgrade(Term(1), later + FIRST_RETRY));
         assert!(records.begin_upgrade(Term(2), later + FIRST_RETRY));
-        records.expect(LogIndex(5), Some(2), Level::UNIQUE_IDS);
+        records.expect(LogIndex(5), Some(2), Level::OUTCOME_RECORDS);
         records.completed(LogIndex(5), b"");
         assert_eq!((records.upgraded, records.upgrade_error), (2, None));
     }

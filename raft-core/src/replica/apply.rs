@@ -138,7 +138,7 @@ pub(super) fn settle_entry(
     chain.fold(entry, outcome, || digest);
     // Every batch ends at such an index, so all servers evict the same responses. Older releases evict
     // nothing.
-    if HashChain::is_digest_due(entry.index) && level >= Level::RUNS && !parts.run_independently() {
+    if HashChain::is_digest_due(entry.index) && level >= Level::STATE_DIGESTS && !parts.run_independently() {
         sessions.evict_old_results();
     }
 }
@@ -542,7 +542,7 @@ mod tests {
             may_freeze: false,
             has_peers: false,
             frozen: None,
-            level: Level::RUNS,
+            level: Level::STATE_DIGESTS,
             genesis: None,
             submitted: None,
             failure: None,

@@ -13,7 +13,7 @@
 //! - Each part gives its digest, and freezes, when it reaches the index. The file of a snapshot begins once
 //!   its mark is settled.
 //!
-//! This needs [`Level::RIGHTS`]. Below it, the log waits for the default object (`apply/objects.rs`).
+//! This needs [`Level::SHARED_OBJECTS`]. Below it, the log waits for the default object (`apply/objects.rs`).
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
@@ -259,7 +259,7 @@ impl Replica {
     }
 
     /// Whether the store takes commands. In a cluster with a default object, it does once the log has named
-    /// that object and reached [`Level::RIGHTS`].
+    /// that object and reached [`Level::SHARED_OBJECTS`].
     #[must_use]
     pub fn has_store(&self) -> bool {
         self.machine.has_store()

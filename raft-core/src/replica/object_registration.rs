@@ -68,7 +68,7 @@ impl Replica {
         if *version == 0 {
             commands.push(address.version(1));
         }
-        let can_upgrade = target > 1 && self.consensus.level() >= Level::UNIQUE_IDS;
+        let can_upgrade = target > 1 && self.consensus.level() >= Level::OBJECT_MIGRATIONS;
         if can_upgrade && records.begin_upgrade(self.consensus.term(), self.now) {
             commands.push(address.upgrade(target));
         }
@@ -122,7 +122,7 @@ impl Replica {
             return Some(1);
         }
         if !object_queue.address.is_founding()
-            && (self.consensus.level() < Level::RIGHTS || !self.has_store())
+            && (self.consensus.level() < Level::SHARED_OBJECTS || !self.has_store())
         {
             return None;
         }

@@ -90,9 +90,9 @@ impl Replica {
         let (target, is_known) = self.common_version(queue);
         let needed = match queue.records {
             _ if self.awaits_stepwise_migrations(queue, target) => Level::STEPWISE_MIGRATIONS,
-            Some(_) if queue.version > 0 => Level::UNIQUE_IDS,
+            Some(_) if queue.version > 0 => Level::OBJECT_MIGRATIONS,
             _ if queue.address.is_founding() => Level::FIRST,
-            _ => Level::RIGHTS,
+            _ => Level::SHARED_OBJECTS,
         };
         // A leader raises the level only while all its objects work.
         let can_raise = !self.machine.object_queues.iter().any(ObjectQueue::has_failed);

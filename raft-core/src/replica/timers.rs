@@ -115,7 +115,7 @@ impl Replica {
     pub(super) fn append_own(&mut self, data: Bytes) -> LogIndex {
         // This leader may have appended that clients need a token, and not have applied it yet. So it names
         // itself wherever the cluster can read that.
-        let can_name = self.consensus.level() >= Level::TRANSACTIONS;
+        let can_name = self.consensus.level() >= Level::ACCESS_TOKENS;
         let data = if can_name { Caller::Member.call(&data) } else { data };
         self.consensus.append_own(Payload::Command(Command { session: None, data }))
     }

@@ -1,6 +1,6 @@
 //! The encoding of [`DiskRecords`]: a map from each server's id to its record. From
-//! [`Level::UNIQUE_IDS`](crate::types::Level::UNIQUE_IDS) on, the map may also have a lineage, under the
-//! empty key, which is no server's id. From level 6 on, it may have an extension, under the key `+`.
+//! [`Level::FORK_DETECTION`](crate::types::Level::FORK_DETECTION) on, the map may also have a lineage, under
+//! the empty key, which is no server's id. From level 6 on, it may have an extension, under the key `+`.
 
 use alloc::boxed::Box;
 use alloc::string::String;

@@ -2,13 +2,13 @@
 
 #![allow(unused_imports, reason = "it is enough that the imports compile")]
 
-use raft_core::describe::{action, event, message, notice};
-use raft_core::event_history::{EventHistory, HistoryEvent};
-use raft_core::log::{NewCluster, OldLog, RebuildBatches, RebuildError, Recovered, rebuild};
-use raft_core::recording::ReplayStep;
-use raft_core::rollback_detection::Writers;
+use raft_core::chronicle::{Chronicle, Happening};
+use raft_core::log::{Inheritance, Recovered, RefoundError, Refounded, Refounding, refound};
+use raft_core::record::Told;
+use raft_core::run::Writers;
+use raft_core::story::{action, event, message, notice};
 
 #[test]
 fn the_old_log_has_two_names() {
-    let _: for<'a> fn(&'a Recovered) -> OldLog<'a> = Recovered::inheritance;
+    let _: for<'a> fn(&'a Recovered) -> Inheritance<'a> = Recovered::inheritance;
 }

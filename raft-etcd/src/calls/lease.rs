@@ -56,13 +56,13 @@ pub async fn lease_revoke(
 /// Renews leases, with one log entry. Returns a result for each, in order. A lease that does not exist is no
 /// error: its TTL is 0.
 ///
-/// Below [`Level::RIGHTS`], this renews the leases sequentially.
+/// Below [`Level::STORE_REQUESTS`], this renews the leases sequentially.
 pub async fn lease_keep_alive(
     backend: &impl Backend,
     ids: &[i64],
 ) -> Result<Vec<Result<LeaseKeepAliveResponse, Error>>, Error> {
     let leases = ids.iter().copied().map(convert::lease).collect();
-    let (kept, revision) = if backend.level() >= Level::RIGHTS {
+    let (kept, revision) = if backend.level() >= Level::STORE_REQUESTS {
         let response = backend.execute(Request::KeepAll { leases }, Consistency::Linearizable).await?;
         let Reply::Kept(kept) = response.reply else { return Err(Error::unexpected(&response)) };
         (kept.into_iter().map(|kept| kept.map_err(Error::from)).collect(), response.revision)

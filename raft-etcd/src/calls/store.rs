@@ -46,7 +46,7 @@ pub(super) async fn answer(
     request: Request,
     consistency: Consistency,
 ) -> Result<(Answer, LogIndex), Error> {
-    let has_level = backend.level() >= Level::RIGHTS || request.is_read();
+    let has_level = backend.level() >= Level::STORE_REQUESTS || request.is_read();
     let older = match request {
         Request::Transact(transaction) if !has_level && !keeps_lease(&transaction) => {
             Command::Transact(transaction)

@@ -126,7 +126,7 @@ impl MachineSet {
         });
         let Some(is_own) = first.map(|command| is_of_founding(&command)) else { return Ok(()) };
         // Later parts of a log can begin with a command of any part.
-        let is_conclusive = log.base.index == LogIndex::ZERO || log.level < Level::RIGHTS;
+        let is_conclusive = log.base.index == LogIndex::ZERO || log.level < Level::SHARED_OBJECTS;
         match self.objects.iter().find(|object| object.is_default) {
             None if is_own => {
                 Err("the data directory belongs to a custom state machine, and this node would run the \

@@ -126,7 +126,7 @@ impl Node {
     /// reaches soon after its first election. Returns the options with the time that is left.
     pub(super) async fn wait_for_store(&self, options: &WriteOptions) -> Result<WriteOptions, RequestError> {
         let budget = self.budget(options.timeout);
-        let has_it = |peer: &RemotePeer| peer.level >= Level::RIGHTS;
+        let has_it = |peer: &RemotePeer| peer.level >= Level::SHARED_OBJECTS;
         let opens = self.objects().store_opens();
         let waited = self.wait_for_part(opens, has_it, "runs an older one", budget).await?;
         waited.map_err(|obstacle| self.no_store(&obstacle))?;

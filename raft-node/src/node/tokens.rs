@@ -148,7 +148,7 @@ impl Node {
     /// Adds the caller to a command or query, if the cluster may check it.
     fn with_caller(&self, data: Bytes) -> Bytes {
         let authenticator = self.authenticator();
-        let may_check = authenticator.has_tokens() && self.links().level() >= Level::TRANSACTIONS;
+        let may_check = authenticator.has_tokens() && self.links().level() >= Level::ACCESS_TOKENS;
         match self.caller.named().filter(|_| may_check) {
             Some(caller) => caller.call(&data),
             None => data,

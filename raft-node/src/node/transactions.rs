@@ -160,7 +160,7 @@ impl Node {
     ) -> Result<Vec<LeaseId>, RequestError> {
         // A renewal is idempotent, so it needs no session.
         let options = WriteOptions { session: None, timeout };
-        let renewed: Vec<bool> = if self.links().level() >= Level::RIGHTS {
+        let renewed: Vec<bool> = if self.links().level() >= Level::STORE_REQUESTS {
             let request = Request::KeepAll { leases: leases.clone() };
             match self.execute(&request, ReadOptions::default(), options).await?.reply {
                 Reply::Kept(results) => results.iter().map(Result::is_ok).collect(),

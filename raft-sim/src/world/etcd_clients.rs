@@ -171,7 +171,9 @@ impl World {
     fn connect_etcd(&mut self, client: usize) -> Option<usize> {
         let members = self.healed_at.and_then(|_| self.configuration_of_leader());
         let serves = |node: &&Node| {
-            node.is_up() && node.release >= Level::RIGHTS && members.is_none_or(|it| it.contains(&node.id))
+            node.is_up()
+                && node.release >= Level::STORE_REQUESTS
+                && members.is_none_or(|it| it.contains(&node.id))
         };
         let servers: Vec<(usize, u64)> =
             self.nodes.iter().filter(serves).map(|node| (node.at, node.generation)).collect();
@@ -323,7 +325,7 @@ impl World {
         let log = ExecutedLog {
             executed: self.checks.executed(),
             upgrades: self.upgrades(),
-            has_requests: raised(Level::RIGHTS),
+            has_requests: raised(Level::STORE_REQUESTS),
             times: &self.times,
         };
         history_check::check(log, &self.etcd.records, self.etcd.clients.iter().map(|client| &client.watcher));

@@ -63,7 +63,7 @@ impl World {
         let mut copies = Vec::new();
         for (object, version) in self.nodes[at].installed.clone().into_iter().enumerate() {
             let is_possible =
-                self.objects.all[object].address.is_founding() || options.level >= Level::RIGHTS;
+                self.objects.all[object].address.is_founding() || options.level >= Level::SHARED_OBJECTS;
             if version > 0 && is_possible {
                 let thread = self.draw_thread();
                 let seed = self.objects.rng.next();
@@ -255,7 +255,7 @@ impl World {
         let consensus = replica.consensus();
         let reads_its_log = replica.handed_out() < consensus.log().cold();
         let reads_its_snapshot = !replica.has_state_hash();
-        let may_wait = consensus.level() < Level::RIGHTS
+        let may_wait = consensus.level() < Level::SHARED_OBJECTS
             || reads_its_log
             || reads_its_snapshot
             || replica.failed().is_some()

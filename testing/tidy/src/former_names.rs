@@ -6,6 +6,9 @@ use std::collections::BTreeMap;
 
 use crate::{Finding, SourceTree, tokens};
 
+/// The only file that must use former names.
+const TEST_OF_FORMER_NAMES: &str = "raft-core/tests/integration/other_names.rs";
+
 /// The present name, by the name of the module and the former name.
 type Renames = BTreeMap<(String, String), String>;
 
@@ -23,7 +26,8 @@ pub fn check(tree: &SourceTree) -> Vec<Finding> {
             }
         }
     }
-    tree.rust_files().flat_map(|(path, text)| uses(path, text, &renames)).collect()
+    let files = tree.rust_files().filter(|(path, _)| *path != TEST_OF_FORMER_NAMES);
+    files.flat_map(|(path, text)| uses(path, text, &renames)).collect()
 }
 
 fn is_doc_hidden(attribute: &syn::Attribute) -> bool {

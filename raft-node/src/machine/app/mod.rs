@@ -27,7 +27,7 @@ use local_reads::LocalReads;
 
 pub(crate) use json::{decode, encode};
 
-/// Begins a snapshot that was taken at [`Level::RIGHTS`] or later. No CBOR begins with this byte.
+/// Begins a snapshot that was taken at [`Level::EXACT_FLOATS`] or later. No CBOR begins with this byte.
 const EXACT_MARKER: u8 = 0x1c;
 
 /// A replicated type. Each node has a copy, and every copy applies the same commands in the same order.
@@ -301,7 +301,7 @@ impl<A: App> StateMachine for AppMachine<A> {
     }
 
     fn level_raised(&mut self, level: Level) {
-        self.is_exact = level >= Level::RIGHTS;
+        self.is_exact = level >= Level::EXACT_FLOATS;
     }
 
     fn version_raised(&mut self, version: u32) {

@@ -168,7 +168,7 @@ impl PollTarget {
         let now = Instant::now();
         let mut history = before.history;
         // Older releases keep no history.
-        if status.latest_level < Level::RIGHTS.0 {
+        if status.latest_level < Level::EVENT_HISTORY.0 {
             history = HistoryFollower::default();
         } else if self.follow(&mut history).await == Some(false) {
             self.follow(&mut history).await;

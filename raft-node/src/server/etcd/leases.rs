@@ -68,7 +68,7 @@ pub(super) async fn keep_alive(call: Call, mut stream: BidiStream) -> Result<(),
 }
 
 async fn keep(call: &Call, leases: Vec<i64>) -> KeepAliveResults {
-    if call.level() < Level::RIGHTS {
+    if call.level() < Level::STORE_REQUESTS {
         // Each lease needs an entry of its own.
         return join_all(leases.chunks(1).map(|lease| keep_now(call, lease))).await.concat();
     }
