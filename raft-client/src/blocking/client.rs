@@ -2,8 +2,6 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
-
 use super::wait::{ProcessLocal, Waiter};
 use super::{BlockingStore, Call, Failure};
 use crate::client::{self, ClientConfig, ClientTls, CreatedToken, Credentials, NewToken, RevokedToken};
@@ -77,35 +75,6 @@ impl Client {
     ) -> Result<T, Failure> {
         let client = self.client.with_options(call.options())?;
         self.waiter.wait(call, async { work(client).await.map_err(Failure::from) })
-    }
-
-    /// Superseded by [`BlockingStore::propose`](super::BlockingStore::propose).
-    /// Proposes a command to the state machine that the cluster was founded with, and returns its result. The
-    /// command is applied only once, even if it has to be sent several times.
-    #[doc(hidden)]
-    pub fn propose(&self, command: Bytes, call: Call<'_>) -> Result<Bytes, Failure> {
-        self.propose_on(None, command, call)
-    }
-
-    /// Superseded by [`BlockingStore::propose`](super::BlockingStore::propose).
-    /// As [`Client::propose`], to the object of this name. `None` stands for the default object.
-    #[doc(hidden)]
-    pub fn propose_on(&self, on: Option<&str>, command: Bytes, call: Call<'_>) -> Result<Bytes, Failure> {
-        self.wait(call, async |client| client.propose_on(on, command).await)
-    }
-
-    /// Superseded by [`BlockingStore::query`](super::BlockingStore::query).
-    /// Queries the state machine that the cluster was founded with.
-    #[doc(hidden)]
-    pub fn query(&self, query: Bytes, call: Call<'_>) -> Result<Bytes, Failure> {
-        self.query_on(None, query, call)
-    }
-
-    /// Superseded by [`BlockingStore::query`](super::BlockingStore::query).
-    /// As [`Client::query`], but queries the object of this name. `None` stands for the default object.
-    #[doc(hidden)]
-    pub fn query_on(&self, on: Option<&str>, query: Bytes, call: Call<'_>) -> Result<Bytes, Failure> {
-        self.wait(call, async |client| client.query_on(on, query).await)
     }
 
     /// Creates an access token. If it fails with `OutcomeUnknown`, revoke the token and create it again: only

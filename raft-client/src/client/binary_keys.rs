@@ -32,7 +32,7 @@ impl Client {
             let count = PAGE_KEYS.min(limit - keys.len());
             let after = encoded(&keys.last().map(|key| STANDARD.encode(key)).unwrap_or_default());
             let path = format!("/api/keys?prefix={prefix}&values=false&limit={count}&after_base64={after}");
-            let body = Bytes::from(self.request(Request::Get { path: &path }).await?);
+            let body = Bytes::from(self.send_request(Request::Get { path: &path }).await?);
             let malformed = |detail| ClientError::Protocol { endpoint: "the server".to_owned(), detail };
             let page: Page<'_> =
                 serde_json::from_slice(&body).map_err(|error| malformed(error.to_string()))?;

@@ -11,6 +11,7 @@ mod api_request;
 mod backup;
 mod binary_keys;
 mod classification;
+mod compat;
 mod connection;
 mod discovery;
 mod download;
@@ -321,29 +322,12 @@ impl Client {
         self.shared.endpoints.given.iter().map(|endpoint| endpoint.address.as_str())
     }
 
-    /// Superseded by [`Store::set`](crate::store::Store::set).
-    /// Sets a key to the JSON value with the text `json`.
-    #[doc(hidden)]
-    pub async fn set(&self, key: &str, json: &str) -> Result<Written, ClientError> {
-        let body = wire::json_value(json)?;
-        self.put(key, JSON, body).await
-    }
-
-    /// Superseded by [`Store::set`](crate::store::Store::set).
     /// Sets a key to a value.
-    #[doc(hidden)]
-    pub async fn set_value(&self, key: &str, value: Value) -> Result<Written, ClientError> {
+    pub(crate) async fn set_key(&self, key: &str, value: Value) -> Result<Written, ClientError> {
         match value {
             Value::Json(text) => self.put(key, JSON, text).await,
             Value::Bytes(data) => self.put(key, BYTES, data).await,
         }
-    }
-
-    /// Superseded by [`Store::set`](crate::store::Store::set).
-    /// Sets a key to bytes.
-    #[doc(hidden)]
-    pub async fn set_bytes(&self, key: &str, value: impl Into<Bytes>) -> Result<Written, ClientError> {
-        self.put(key, BYTES, value.into()).await
     }
 
     async fn put(&self, key: &str, content_type: &'static str, body: Bytes) -> Result<Written, ClientError> {
@@ -352,20 +336,16 @@ impl Client {
         wire::written(&response)
     }
 
-    /// Superseded by [`Store::delete`](crate::store::Store::delete).
     /// Deletes a key.
-    #[doc(hidden)]
-    pub async fn delete(&self, key: &str) -> Result<Deleted, ClientError> {
+    pub(crate) async fn delete_key(&self, key: &str) -> Result<Deleted, ClientError> {
         let body = wire::delete_body(key)?;
         let response =
             self.write(&self.retry_state(), Method::POST, "/api/delete".to_owned(), JSON, body).await?;
         wire::deleted(&response)
     }
 
-    /// Superseded by [`Store::get`](crate::store::Store::get).
     /// Reads a key. Returns `None` if the key is not set.
-    #[doc(hidden)]
-    pub async fn get(&self, key: &str) -> Result<Option<Item>, ClientError> {
+    pub(crate) async fn get_key(&self, key: &str) -> Result<Option<Item>, ClientError> {
         let target = wire::key_path("/api/raw/", key)?;
         let target = format!("{target}?consistency={}", wire::consistency(self.consistency));
         match self.read(target).await {
@@ -375,42 +355,26 @@ impl Client {
         }
     }
 
-    /// Superseded by [`Store::propose`](crate::store::Store::propose).
-    /// Proposes a command to the state machine that the cluster was founded with. Returns its result.
-    #[doc(hidden)]
-    pub async fn propose(&self, command: Bytes) -> Result<Bytes, ClientError> {
-        self.propose_on(None, command).await
-    }
-
-    /// Superseded by [`Store::propose`](crate::store::Store::propose).
-    /// As [`Client::propose`], to the object of this name. `None` stands for the default object.
-    #[doc(hidden)]
-    pub async fn propose_on(&self, on: Option<&str>, command: Bytes) -> Result<Bytes, ClientError> {
+    /// Proposes a command to the object of this name. `None` stands for the default object.
+    pub(crate) async fn propose_command(
+        &self,
+        on: Option<&str>,
+        command: Bytes,
+    ) -> Result<Bytes, ClientError> {
         let target = wire::object(on)?.map_or("/api/propose".to_owned(), |on| format!("/api/propose?{on}"));
         Ok(self.write(&self.retry_state(), Method::POST, target, BYTES, command).await?.body)
     }
 
-    /// Superseded by [`Store::query`](crate::store::Store::query).
-    /// Queries the state machine that the cluster was founded with.
-    #[doc(hidden)]
-    pub async fn query(&self, query: Bytes) -> Result<Bytes, ClientError> {
-        self.query_on(None, query).await
-    }
-
-    /// Superseded by [`Store::query`](crate::store::Store::query).
-    /// As [`Client::query`], but queries the object of this name. `None` stands for the default object.
-    #[doc(hidden)]
-    pub async fn query_on(&self, on: Option<&str>, query: Bytes) -> Result<Bytes, ClientError> {
+    /// Queries the object of this name. `None` stands for the default object.
+    pub(crate) async fn send_query(&self, on: Option<&str>, query: Bytes) -> Result<Bytes, ClientError> {
         let on = wire::object(on)?.map(|on| on + "&").unwrap_or_default();
         let target = format!("/api/query?{on}consistency={}", wire::consistency(self.consistency));
         Ok(self.send(&ApiRequest::new(Method::POST, target, Some(BYTES), query)).await?.body)
     }
 
-    /// Superseded by [`Store::request`](crate::store::Store::request).
     /// Sends a request of the HTTP API in JSON, and returns the response. A write happens once, even if it
     /// has to be sent again. The client does not retry an operator's request if that could do harm.
-    #[doc(hidden)]
-    pub async fn request(&self, request: Request<'_>) -> Result<String, ClientError> {
+    pub(crate) async fn send_request(&self, request: Request<'_>) -> Result<String, ClientError> {
         let (method, path, json) = request.parts();
         let target = wire::target(path)?;
         let body = Bytes::copy_from_slice(json.as_bytes());
@@ -430,32 +394,19 @@ impl Client {
         wire::text(response)
     }
 
-    /// Superseded by [`Store::entry`](crate::store::Store::entry).
-    /// Returns a key with its value, revisions, version and lease, in JSON. `None` if it is not set.
-    #[doc(hidden)]
-    pub async fn row(&self, key: &str) -> Result<Option<String>, ClientError> {
-        let path = wire::key_path("/api/keys?key=", key)?;
-        let response = self.request(Request::Get { path: &path }).await?;
-        wire::first_row(&response)
-    }
-
-    /// Superseded by [`Store::range`](crate::store::Store::range).
     /// Lists one page of the store. The page tells whether more follows.
-    #[doc(hidden)]
-    pub async fn list(&self, options: &ListOptions) -> Result<Page, ClientError> {
+    pub(crate) async fn list_page(&self, options: &ListOptions) -> Result<Page, ClientError> {
         let target = wire::list_target(options, self.consistency)?;
         wire::page(&self.read(target).await?)
     }
 
-    /// Superseded by [`Store::range`](crate::store::Store::range).
     /// Returns all keys that start with `prefix`, in order. The client reads them in pages. Each page is as
     /// fresh as the client's consistency says, and the store may change between two pages.
-    #[doc(hidden)]
-    pub async fn keys(&self, prefix: &str) -> Result<Vec<String>, ClientError> {
+    pub(crate) async fn list_keys(&self, prefix: &str) -> Result<Vec<String>, ClientError> {
         let mut options = ListOptions { prefix: prefix.to_owned(), values: false, ..ListOptions::default() };
         let mut keys = Vec::new();
         loop {
-            let page = self.list(&options).await?;
+            let page = self.list_page(&options).await?;
             keys.extend(page.entries.into_iter().map(|(key, _)| key));
             match keys.last() {
                 Some(last) if page.more => options.after = Some(last.clone()),

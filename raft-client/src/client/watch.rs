@@ -94,11 +94,9 @@ struct WatchStream {
 }
 
 impl Client {
-    /// Superseded by [`Store::watch_with`](crate::store::Store::watch_with).
     /// Watches keys. The watcher gets each change once and in order. After a failure, it resumes at another
     /// endpoint.
-    #[doc(hidden)]
-    pub async fn watch(&self, request: WatchRequest) -> Result<Watcher, ClientError> {
+    pub(crate) async fn start_watch(&self, request: WatchRequest) -> Result<Watcher, ClientError> {
         let runtime = self.shared.background.activate_or_current();
         let state = runtime.enter(Box::pin(self.begin_watch(request))).await?;
         let revision = Arc::clone(&state.revision);

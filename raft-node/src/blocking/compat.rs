@@ -1,15 +1,20 @@
-//! Implements the released traits that the blocking node shares with the blocking client.
+//! The superseded methods of the blocking node, and the traits that it shares with the blocking client.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 
+use super::wait::Waiter;
 use super::{
     AdministrationByRequests, Call, Cluster, Deleted, Failure, Item, Leader, Lock, LockOptions, Locks, Node,
     Request, Requests, Store, Value, WatchRequest, Watcher, Written,
 };
+use crate::machine::{Hosted, Machine};
+use crate::node;
 use crate::server::store_json;
+use crate::settings::NodeBuilder;
+use crate::settings::config::Config;
 use crate::store::Watch;
 
 /// Reads a watch as the HTTP API has it: `/api/watch`, with its query parameters.
@@ -95,5 +100,72 @@ impl Store for Node {
 
     fn explain(&self, call: Call<'_>) -> Result<String, Failure> {
         self.store().call(call, async |store| store.explain_json().await)
+    }
+}
+
+impl Node {
+    /// Superseded by [`NodeBuilder::start_blocking`].
+    #[doc(hidden)]
+    pub fn start(config: Config) -> Result<Node, Failure> {
+        let waiter = Waiter::new(false)?;
+        Ok(Node::of(node::Node::start(config)?, waiter))
+    }
+
+    /// Superseded by [`NodeBuilder::start_blocking`].
+    #[doc(hidden)]
+    pub fn start_by(config: Config, call: Call<'_>) -> Result<Node, Failure> {
+        Node::start_with(config, Machine::store(), call)
+    }
+
+    /// Superseded by [`NodeBuilder::start_blocking`].
+    #[doc(hidden)]
+    pub fn start_with(config: Config, machine: impl Into<Machine>, call: Call<'_>) -> Result<Node, Failure> {
+        NodeBuilder::new(config).start_blocking(machine, call)
+    }
+
+    /// Superseded by [`NodeBuilder::start_blocking`].
+    #[doc(hidden)]
+    pub fn start_with_options(
+        config: Config,
+        options: &crate::ServerOptions,
+        machine: impl Into<Machine>,
+        call: Call<'_>,
+    ) -> Result<Node, Failure> {
+        NodeBuilder { config, options: options.clone() }.start_blocking(machine, call)
+    }
+
+    /// Superseded by [`NodeBuilder::start_blocking`].
+    #[doc(hidden)]
+    pub fn start_hosting(config: Config, machine: Box<dyn Hosted>, call: Call<'_>) -> Result<Node, Failure> {
+        Node::start_with(config, machine, call)
+    }
+
+    /// Superseded by [`BlockingStore::propose`](super::BlockingStore::propose).
+    /// Proposes a command to the state machine that the cluster was founded with, and returns its answer. The
+    /// command is applied only once, even if it has to be sent several times.
+    #[doc(hidden)]
+    pub fn propose(&self, command: Bytes, call: Call<'_>) -> Result<Bytes, Failure> {
+        self.propose_on(None, command, call)
+    }
+
+    /// Superseded by [`BlockingStore::propose`](super::BlockingStore::propose).
+    /// As [`Node::propose`], to the object of this name. `None` stands for the default object.
+    #[doc(hidden)]
+    pub fn propose_on(&self, on: Option<&str>, command: Bytes, call: Call<'_>) -> Result<Bytes, Failure> {
+        self.store.call(call, async |store| store.propose(on, command).await)
+    }
+
+    /// Superseded by [`BlockingStore::query`](super::BlockingStore::query).
+    /// Asks the state machine that the cluster was founded with.
+    #[doc(hidden)]
+    pub fn query(&self, query: Bytes, call: Call<'_>) -> Result<Bytes, Failure> {
+        self.query_on(None, query, call)
+    }
+
+    /// Superseded by [`BlockingStore::query`](super::BlockingStore::query).
+    /// As [`Node::query`], but asks the object of this name. `None` stands for the default object.
+    #[doc(hidden)]
+    pub fn query_on(&self, on: Option<&str>, query: Bytes, call: Call<'_>) -> Result<Bytes, Failure> {
+        self.store.call(call, async |store| store.query(on, query).await)
     }
 }

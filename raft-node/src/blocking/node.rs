@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
@@ -12,10 +11,9 @@ use super::wait::{self, ProcessLocal, Waiter};
 use super::{BlockingStore, Call, Failure, FailureCode};
 use crate::api::error::StartError;
 use crate::embedded::{LocalClient, MAX_TIMEOUT};
-use crate::machine::{Hosted, Machine};
+use crate::machine::Machine;
 use crate::node::{self, Leadership};
 use crate::settings::NodeBuilder;
-use crate::settings::config::Config;
 use crate::system::threads;
 
 /// The default time limit for stopping: the node's own limit, and some time for its threads to end.
@@ -46,71 +44,6 @@ impl NodeBuilder {
 }
 
 impl Node {
-    /// Superseded by [`NodeBuilder::start_blocking`].
-    #[doc(hidden)]
-    pub fn start(config: Config) -> Result<Node, Failure> {
-        let waiter = Waiter::new(false)?;
-        Ok(Node::of(node::Node::start(config)?, waiter))
-    }
-
-    /// Superseded by [`NodeBuilder::start_blocking`].
-    #[doc(hidden)]
-    pub fn start_by(config: Config, call: Call<'_>) -> Result<Node, Failure> {
-        Node::start_with(config, Machine::store(), call)
-    }
-
-    /// Superseded by [`NodeBuilder::start_blocking`].
-    #[doc(hidden)]
-    pub fn start_with(config: Config, machine: impl Into<Machine>, call: Call<'_>) -> Result<Node, Failure> {
-        NodeBuilder::new(config).start_blocking(machine, call)
-    }
-
-    /// Superseded by [`NodeBuilder::start_blocking`].
-    #[doc(hidden)]
-    pub fn start_with_options(
-        config: Config,
-        options: &crate::ServerOptions,
-        machine: impl Into<Machine>,
-        call: Call<'_>,
-    ) -> Result<Node, Failure> {
-        NodeBuilder { config, options: options.clone() }.start_blocking(machine, call)
-    }
-
-    /// Superseded by [`NodeBuilder::start_blocking`].
-    #[doc(hidden)]
-    pub fn start_hosting(config: Config, machine: Box<dyn Hosted>, call: Call<'_>) -> Result<Node, Failure> {
-        Node::start_with(config, machine, call)
-    }
-
-    /// Superseded by [`BlockingStore::propose`](super::BlockingStore::propose).
-    /// Proposes a command to the state machine that the cluster was founded with, and returns its answer. The
-    /// command is applied only once, even if it has to be sent several times.
-    #[doc(hidden)]
-    pub fn propose(&self, command: Bytes, call: Call<'_>) -> Result<Bytes, Failure> {
-        self.propose_on(None, command, call)
-    }
-
-    /// Superseded by [`BlockingStore::propose`](super::BlockingStore::propose).
-    /// As [`Node::propose`], to the object of this name. `None` stands for the default object.
-    #[doc(hidden)]
-    pub fn propose_on(&self, on: Option<&str>, command: Bytes, call: Call<'_>) -> Result<Bytes, Failure> {
-        self.store.call(call, async |store| store.propose(on, command).await)
-    }
-
-    /// Superseded by [`BlockingStore::query`](super::BlockingStore::query).
-    /// Asks the state machine that the cluster was founded with.
-    #[doc(hidden)]
-    pub fn query(&self, query: Bytes, call: Call<'_>) -> Result<Bytes, Failure> {
-        self.query_on(None, query, call)
-    }
-
-    /// Superseded by [`BlockingStore::query`](super::BlockingStore::query).
-    /// As [`Node::query`], but asks the object of this name. `None` stands for the default object.
-    #[doc(hidden)]
-    pub fn query_on(&self, on: Option<&str>, query: Bytes, call: Call<'_>) -> Result<Bytes, Failure> {
-        self.store.call(call, async |store| store.query(on, query).await)
-    }
-
     /// As [`NodeBuilder::start_blocking`], but calls `start` to start the node.
     pub(super) fn start_through(
         start: impl FnOnce() -> Result<node::Node, StartError> + Send + 'static,
@@ -137,7 +70,7 @@ impl Node {
         Ok(Node::of(node, waiter))
     }
 
-    fn of(node: node::Node, waiter: Waiter) -> Node {
+    pub(super) fn of(node: node::Node, waiter: Waiter) -> Node {
         let address = node.listens_on();
         threads::inside(&node.config().node_id, || tracing::info!(%address, "started"));
         let waiter = Arc::new(waiter);

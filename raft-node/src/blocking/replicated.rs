@@ -246,7 +246,7 @@ impl<A: App> AppClient<A> {
     pub fn propose(&self, command: &A::Command, call: Call<'_>) -> Result<A::Answer, Failure> {
         let command = encoded(command)?;
         let (on, call) = self.address(call)?;
-        proposed(&self.client.propose_on(on, command, call)?)
+        proposed(&self.client.store().call(call, async |store| store.propose(on, command).await)?)
     }
 
     /// As [`Replicated::query`]. A stale answer comes from any node.
@@ -256,7 +256,7 @@ impl<A: App> AppClient<A> {
     pub fn query(&self, query: &A::Question, call: Call<'_>) -> Result<A::Reply, Failure> {
         let query = encoded(query)?;
         let (on, call) = self.address(call)?;
-        replied(&self.client.query_on(on, query, call)?)
+        replied(&self.client.store().call(call, async |store| store.query(on, query).await)?)
     }
 
     /// Returns the client, for the status of the cluster and its members.

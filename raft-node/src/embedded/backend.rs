@@ -40,21 +40,21 @@ impl Backend for LocalClient {
     fn get<'a>(&'a self, key: &'a str, options: Options) -> Response<'a, Option<Item>> {
         respond(Box::pin(async move {
             let key = parse_key(key)?;
-            self.read(options, |read| self.node().get(key, read)).await
+            self.read(options, |read| self.node().get_key(key, read)).await
         }))
     }
 
     fn set<'a>(&'a self, key: &'a str, value: Value, options: Options) -> Response<'a, Written> {
         respond(Box::pin(async move {
             let key = parse_key(key)?;
-            self.write(options, |write| self.node().set(key.clone(), value.clone(), write)).await
+            self.write(options, |write| self.node().set_key(key.clone(), value.clone(), write)).await
         }))
     }
 
     fn delete<'a>(&'a self, key: &'a str, options: Options) -> Response<'a, Deleted> {
         respond(Box::pin(async move {
             let key = parse_key(key)?;
-            self.write(options, |write| self.node().delete(key.clone(), write)).await
+            self.write(options, |write| self.node().delete_key(key.clone(), write)).await
         }))
     }
 
@@ -71,19 +71,19 @@ impl Backend for LocalClient {
     fn page(&self, request: PageRequest, options: Options) -> Response<'_, (Page, Revision)> {
         let revision = request.revision;
         respond(Box::pin(
-            self.read(options, move |read| self.node().range(request.remainder(), revision, read)),
+            self.read(options, move |read| self.node().read_range(request.remainder(), revision, read)),
         ))
     }
 
     fn grant_lease(&self, lease: Option<LeaseId>, ttl_ms: u64, options: Options) -> Response<'_, LeaseId> {
         let ttl = Duration::from_millis(ttl_ms);
-        respond(Box::pin(self.write(options, move |write| self.node().grant_lease(lease, ttl, write))))
+        respond(Box::pin(self.write(options, move |write| self.node().create_lease(lease, ttl, write))))
     }
 
     // Renewals are idempotent, so they need no session, like reads.
     fn renew_lease(&self, lease: LeaseId, options: Options) -> Response<'_, Duration> {
         let write = |read: ReadOptions| WriteOptions { session: None, timeout: read.timeout };
-        respond(Box::pin(self.read(options, move |read| self.node().keep_lease(lease, write(read)))))
+        respond(Box::pin(self.read(options, move |read| self.node().renew_lease(lease, write(read)))))
     }
 
     fn renew_leases(&self, leases: Vec<LeaseId>, options: Options) -> Response<'_, Vec<LeaseId>> {
@@ -91,7 +91,7 @@ impl Backend for LocalClient {
     }
 
     fn revoke_lease(&self, lease: LeaseId, options: Options) -> Response<'_, u64> {
-        respond(Box::pin(self.write(options, move |write| self.node().revoke_lease(lease, write))))
+        respond(Box::pin(self.write(options, move |write| self.node().delete_lease(lease, write))))
     }
 
     fn lease_info(&self, lease: LeaseId, options: Options) -> Response<'_, Option<LeaseInfo>> {
@@ -100,7 +100,7 @@ impl Backend for LocalClient {
 
     fn lease_page(&self, after: LeaseId, options: Options) -> Response<'_, Vec<LeaseInfo>> {
         let limit = raft_client::api::protocol::MAX_LEASES_PER_PAGE;
-        respond(Box::pin(self.read(options, move |read| self.node().leases(after, limit, false, read))))
+        respond(Box::pin(self.read(options, move |read| self.node().list_leases(after, limit, false, read))))
     }
 
     fn watch(&self, request: WatchRequest, options: Options) -> Response<'_, Watch> {
@@ -113,7 +113,11 @@ impl Backend for LocalClient {
             let command = &command;
             let attempt = |write: WriteOptions| {
                 self.node().awaiting_healing(on, write.timeout, move |timeout| {
-                    self.node().propose_on(on, command.clone(), WriteOptions { timeout, ..write.clone() })
+                    self.node().propose_command(
+                        on,
+                        command.clone(),
+                        WriteOptions { timeout, ..write.clone() },
+                    )
                 })
             };
             Ok(self.write(options, attempt).await?.answer)
@@ -123,7 +127,7 @@ impl Backend for LocalClient {
     fn query<'a>(&'a self, on: Option<&'a str>, query: Bytes, options: Options) -> Response<'a, Bytes> {
         respond(Box::pin(self.read(options, move |read| {
             self.node().awaiting_healing(on, read.timeout, move |timeout| {
-                self.node().query_on(on, query.clone(), ReadOptions { timeout, ..read })
+                self.node().run_query(on, query.clone(), ReadOptions { timeout, ..read })
             })
         })))
     }

@@ -6,9 +6,13 @@ use bytes::Bytes;
 use raft_client::leases::keep_alive::Keep;
 
 use crate::api::Request;
+use crate::api::error::StartError;
 use crate::failure::Failure;
 use crate::lock::{Leader, Lock, LockOptions};
+use crate::machine::Machine;
 use crate::node::{Consistency, Deleted, Item, Node, Value, Written};
+use crate::settings::config::Config;
+use crate::settings::{NodeBuilder, ServerOptions};
 use crate::store::Store;
 
 /// Superseded by [`Store`], from [`Node::store`]. A session neither stops its node nor keeps it running.
@@ -111,5 +115,29 @@ impl Keep for Node {
 
     async fn is_key_lost(&self, key: &str, lease: u64, limit: Duration) -> bool {
         self.store().is_key_lost(key, lease, limit).await
+    }
+}
+
+impl Node {
+    /// Superseded by [`NodeBuilder::start`].
+    #[doc(hidden)]
+    pub fn start(config: Config) -> Result<Node, StartError> {
+        Node::start_with(config, Machine::store())
+    }
+
+    /// Superseded by [`NodeBuilder::start`].
+    #[doc(hidden)]
+    pub fn start_with(config: Config, machine: impl Into<Machine>) -> Result<Node, StartError> {
+        NodeBuilder::new(config).start(machine)
+    }
+
+    /// Superseded by [`NodeBuilder::start`].
+    #[doc(hidden)]
+    pub fn start_with_options(
+        config: Config,
+        options: &ServerOptions,
+        machine: impl Into<Machine>,
+    ) -> Result<Node, StartError> {
+        NodeBuilder { config, options: options.clone() }.start(machine)
     }
 }

@@ -63,7 +63,7 @@ impl LocalClient {
         loop {
             let request =
                 ListRequest { prefix: prefix.to_owned(), after, limit: KEYS_PER_PAGE, values: false };
-            let list = self.node.list(request, read_options(options, deadline));
+            let list = self.node.list_page(request, read_options(options, deadline));
             let page = with_deadline(deadline, FailureCode::Timeout, list).await??;
             keys.extend(page.entries.into_iter().map(|(key, _)| String::from(key)));
             if !page.more {

@@ -19,11 +19,9 @@ const CHUNK_KEYS: u32 = 1024;
 const CHUNK_GROWTH: u32 = 16;
 
 impl Node {
-    /// Superseded by [`Store::range`](crate::store::Store::range).
     /// Lists keys with all their properties, as they are or as they were at a revision. Returns the revision
     /// that the page shows, with which the next page can be read.
-    #[doc(hidden)]
-    pub async fn range(
+    pub(crate) async fn read_range(
         &self,
         listing: Listing,
         revision: Option<LogIndex>,
@@ -41,10 +39,12 @@ impl Node {
         Ok((Page { count: items.len() as u64, items, more }, revision))
     }
 
-    /// Superseded by [`Store::range`](crate::store::Store::range).
     /// Lists keys and values.
-    #[doc(hidden)]
-    pub async fn list(&self, request: ListRequest, options: ReadOptions) -> Result<ListPage, RequestError> {
+    pub(crate) async fn list_page(
+        &self,
+        request: ListRequest,
+        options: ReadOptions,
+    ) -> Result<ListPage, RequestError> {
         let nothing =
             kv::Query::List { prefix: request.prefix.clone(), after: None, limit: 0, values: false };
         let add = |entries: &mut Vec<_>, key, item| entries.push((key, item));

@@ -5,6 +5,7 @@ pub(crate) mod access;
 mod administration;
 mod availability;
 mod claim_reserve;
+mod compat;
 mod driver;
 mod event_logging;
 mod explain;
@@ -251,11 +252,14 @@ impl Node {
         self.shared.inbox.clone()
     }
 
-    /// Superseded by [`Store::set`](crate::store::Store::set).
     /// Sets a key. Any node accepts the request and forwards it to the leader. Returns once the write is
     /// committed and applied.
-    #[doc(hidden)]
-    pub async fn set(&self, key: Key, value: Value, options: WriteOptions) -> Result<Written, RequestError> {
+    pub(crate) async fn set_key(
+        &self,
+        key: Key,
+        value: Value,
+        options: WriteOptions,
+    ) -> Result<Written, RequestError> {
         check_json(&value)?;
         // A call of `set_parsed` would keep key and value a second time in this future.
         let command = self.encode_set(key, value)?;
@@ -278,10 +282,8 @@ impl Node {
         self.encode(&kv::Command::Set { key, value })
     }
 
-    /// Superseded by [`Store::delete`](crate::store::Store::delete).
-    /// Deletes a key, in the same way as [`Node::set`].
-    #[doc(hidden)]
-    pub async fn delete(&self, key: Key, options: WriteOptions) -> Result<Deleted, RequestError> {
+    /// Deletes a key, in the same way as [`Node::set_key`].
+    pub(crate) async fn delete_key(&self, key: Key, options: WriteOptions) -> Result<Deleted, RequestError> {
         let command = self.encode(&kv::Command::Delete { key })?;
         let outcome = self.commit(command, &options).await?;
         match answer_of(&outcome)? {
@@ -290,10 +292,8 @@ impl Node {
         }
     }
 
-    /// Superseded by [`Node::store`], which manages its own sessions.
     /// Opens a session for writes with sequence numbers. This is idempotent.
-    #[doc(hidden)]
-    pub async fn open_session(
+    pub(crate) async fn register_session(
         &self,
         client: ClientId,
         timeout: Option<Duration>,
@@ -314,10 +314,8 @@ impl Node {
         Ok(command.encode())
     }
 
-    /// Superseded by [`Store::get`](crate::store::Store::get).
     /// Reads a key.
-    #[doc(hidden)]
-    pub async fn get(&self, key: Key, options: ReadOptions) -> Result<Option<Item>, RequestError> {
+    pub(crate) async fn get_key(&self, key: Key, options: ReadOptions) -> Result<Option<Item>, RequestError> {
         match self.query_store(&kv::Query::Get { key }, options).await? {
             kv::QueryAnswer::Item(item) => Ok(item),
             other => Err(unexpected_response(other)),

@@ -65,7 +65,7 @@ impl NumberedWrite<'_> {
 
 /// A failure does not leave the outcome of the write unknown, because the write has not been sent.
 async fn open_session(node: Node, name: String, timeout: Duration) -> Result<(), NumberedWriteError> {
-    node.open_session(client_id(&name)?, Some(timeout)).await.map_err(|error| match error {
+    node.register_session(client_id(&name)?, Some(timeout)).await.map_err(|error| match error {
         RequestError::Unknown => NumberedWriteError::NotSent,
         RequestError::FailedMeanwhile { reason } => RequestError::Failed { reason }.into(),
         error => error.into(),

@@ -42,19 +42,9 @@ impl TimeBudget {
 }
 
 impl Node {
-    /// Superseded by [`Store::propose`](crate::store::Store::propose).
-    /// Proposes a command to the state machine that the cluster was bootstrapped with. Any node accepts it
-    /// and forwards it to the leader. Returns the state machine's answer, once the command is committed and
-    /// applied.
-    #[doc(hidden)]
-    pub async fn propose(&self, command: Bytes, options: WriteOptions) -> Result<Applied, RequestError> {
-        self.propose_on(None, command, options).await
-    }
-
-    /// Superseded by [`Store::propose`](crate::store::Store::propose).
-    /// As [`Node::propose`], to the object of this name. `None` stands for the default object.
-    #[doc(hidden)]
-    pub async fn propose_on(
+    /// Proposes a command to the object of this name. `None` stands for the default object. Any node
+    /// forwards it to the leader. Returns its result, once it is committed and applied.
+    pub(crate) async fn propose_command(
         &self,
         on: Option<&str>,
         command: Bytes,
@@ -175,17 +165,8 @@ impl Node {
         TimeBudget { begun: Instant::now(), limit: timeout.unwrap_or(self.config().request_timeout) }
     }
 
-    /// Superseded by [`Store::query`](crate::store::Store::query).
-    /// Queries the state machine that the cluster was bootstrapped with.
-    #[doc(hidden)]
-    pub async fn query(&self, query: Bytes, options: ReadOptions) -> Result<Bytes, RequestError> {
-        self.query_on(None, query, options).await
-    }
-
-    /// Superseded by [`Store::query`](crate::store::Store::query).
-    /// As [`Node::query`], but asks the object of this name. `None` stands for the default object.
-    #[doc(hidden)]
-    pub async fn query_on(
+    /// Queries the object of this name. `None` stands for the default object.
+    pub(crate) async fn run_query(
         &self,
         on: Option<&str>,
         query: Bytes,

@@ -63,7 +63,7 @@ impl Node {
 
     fn revoke_all(&self, leases: Revocations) -> Result<(), Box<dyn std::error::Error>> {
         let revoke = |lease, timeout| async move {
-            Ok(self.revoke_lease(lease, WriteOptions { session: None, timeout: Some(timeout) }).await?)
+            Ok(self.delete_lease(lease, WriteOptions { session: None, timeout: Some(timeout) }).await?)
         };
         let runtime = Builder::new_current_thread().enable_time().build()?;
         Ok(runtime.block_on(leases.run(REVOKE_TIMEOUT, revoke))?)

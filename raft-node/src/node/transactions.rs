@@ -32,20 +32,6 @@ const LEVEL_TIMEOUT: Duration = Duration::from_secs(2);
 const LEVEL_RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
 impl Node {
-    /// Superseded by [`Store::txn`](crate::store::Store::txn).
-    /// Checks conditions, and changes or reads keys accordingly, all at one revision. Returns what it did and
-    /// the log index at which it did so. A transaction that only reads is a linearizable read: it needs no
-    /// log entry, and returns the store's revision.
-    #[doc(hidden)]
-    pub async fn transact(
-        &self,
-        transaction: Transaction,
-        options: WriteOptions,
-    ) -> Result<(TransactionResult, LogIndex), RequestError> {
-        check_values(&transaction)?;
-        self.transact_parsed(transaction, options).await
-    }
-
     /// Runs a transaction whose values were parsed, so that their JSON is valid.
     pub(crate) async fn transact_parsed(
         &self,
@@ -124,11 +110,9 @@ impl Node {
         Ok(response)
     }
 
-    /// Superseded by [`Store::grant_lease`](crate::store::Store::grant_lease).
     /// Creates a lease. Its keys are deleted if it is not renewed for `ttl`. Without an id, a free one is
     /// assigned.
-    #[doc(hidden)]
-    pub async fn grant_lease(
+    pub(crate) async fn create_lease(
         &self,
         lease: Option<LeaseId>,
         ttl: Duration,
@@ -142,10 +126,12 @@ impl Node {
         }
     }
 
-    /// Superseded by [`Store::renew_lease`](crate::store::Store::renew_lease).
     /// Renews a lease, and returns its TTL.
-    #[doc(hidden)]
-    pub async fn keep_lease(&self, lease: LeaseId, options: WriteOptions) -> Result<Duration, RequestError> {
+    pub(crate) async fn renew_lease(
+        &self,
+        lease: LeaseId,
+        options: WriteOptions,
+    ) -> Result<Duration, RequestError> {
         match self.change(Command::Keep { lease }, options).await? {
             (Answer::Leased { ttl_ms, .. }, _) => Ok(Duration::from_millis(ttl_ms)),
             (other, _) => Err(unexpected_response(other)),
@@ -167,7 +153,8 @@ impl Node {
                 other => return Err(unexpected_response(other)),
             }
         } else {
-            let results = join_all(leases.iter().map(|lease| self.keep_lease(*lease, options.clone()))).await;
+            let results =
+                join_all(leases.iter().map(|lease| self.renew_lease(*lease, options.clone()))).await;
             let is_renewed = |result: Result<Duration, _>| match result {
                 Err(RequestError::Refused(_)) => Ok(false),
                 result => result.map(|_| true),
@@ -177,10 +164,12 @@ impl Node {
         Ok(zip(leases, renewed).filter_map(|(lease, is_renewed)| is_renewed.then_some(lease)).collect())
     }
 
-    /// Superseded by [`Store::revoke_lease`](crate::store::Store::revoke_lease).
     /// Revokes a lease and deletes its keys. Returns their number.
-    #[doc(hidden)]
-    pub async fn revoke_lease(&self, lease: LeaseId, options: WriteOptions) -> Result<u64, RequestError> {
+    pub(crate) async fn delete_lease(
+        &self,
+        lease: LeaseId,
+        options: WriteOptions,
+    ) -> Result<u64, RequestError> {
         self.check_lease(lease).await?;
         match self.change(Command::Revoke { lease }, options).await? {
             (Answer::Ended { keys }, _) => Ok(keys),
@@ -296,11 +285,9 @@ impl Node {
         self.members().members.iter().all(|member| self.level_of(&member.node_id) >= Some(level))
     }
 
-    /// Superseded by [`Store::list_leases`](crate::store::Store::list_leases).
     /// Returns the leases after `after`, ordered by their ids. Their remaining times are the leader's, unless
     /// the read is stale or the leader does not tell them in time.
-    #[doc(hidden)]
-    pub async fn leases(
+    pub(crate) async fn list_leases(
         &self,
         after: LeaseId,
         limit: u32,
@@ -327,7 +314,7 @@ impl Node {
         lease: LeaseId,
         options: ReadOptions,
     ) -> Result<Option<LeaseInfo>, RequestError> {
-        let mut found = self.leases(LeaseId(lease.0.saturating_sub(1)), 1, true, options).await?;
+        let mut found = self.list_leases(LeaseId(lease.0.saturating_sub(1)), 1, true, options).await?;
         Ok(found.pop().filter(|info| info.lease == lease))
     }
 
@@ -386,7 +373,7 @@ impl Node {
 }
 
 /// Checks the JSON of the values that a transaction writes.
-fn check_values(transaction: &Transaction) -> Result<(), RequestError> {
+pub(super) fn check_values(transaction: &Transaction) -> Result<(), RequestError> {
     transaction.operations().filter_map(|operation| operation.effect().given_value()).try_for_each(check_json)
 }
 

@@ -190,14 +190,6 @@ pub struct Watcher {
 }
 
 impl Node {
-    /// Superseded by [`Store::watch_with`](crate::store::Store::watch_with).
-    /// Watches keys. The watcher gets each change once and in order. Any node will do: a follower reports
-    /// changes once it has applied them.
-    #[doc(hidden)]
-    pub async fn watch(&self, request: WatchRequest) -> Result<Watcher, RequestError> {
-        self.watch_within(request, None).await
-    }
-
     /// Like [`Node::watch`], but waits this long for a leader instead of the node's request timeout.
     pub(crate) async fn watch_within(
         &self,

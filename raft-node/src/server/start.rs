@@ -7,8 +7,7 @@ use crate::machine::{Machine, MachineSet};
 use crate::node::{Node, NodeTasks};
 use crate::record;
 use crate::server::endpoints;
-use crate::settings::config::Config;
-use crate::settings::{NodeBuilder, ServerOptions};
+use crate::settings::NodeBuilder;
 
 impl NodeBuilder {
     /// Starts a node on separate threads. With [`Machine::store`], it has only the key-value store. Objects
@@ -28,29 +27,5 @@ impl NodeBuilder {
             save_failure: |node| Box::pin(record::save_failure(node)),
         };
         Node::start_with_tasks(tasks, self.clone(), machines)
-    }
-}
-
-impl Node {
-    /// Superseded by [`NodeBuilder::start`].
-    #[doc(hidden)]
-    pub fn start(config: Config) -> Result<Node, StartError> {
-        Node::start_with(config, Machine::store())
-    }
-
-    /// Superseded by [`NodeBuilder::start`].
-    #[doc(hidden)]
-    pub fn start_with(config: Config, machine: impl Into<Machine>) -> Result<Node, StartError> {
-        NodeBuilder::new(config).start(machine)
-    }
-
-    /// Superseded by [`NodeBuilder::start`].
-    #[doc(hidden)]
-    pub fn start_with_options(
-        config: Config,
-        options: &ServerOptions,
-        machine: impl Into<Machine>,
-    ) -> Result<Node, StartError> {
-        NodeBuilder { config, options: options.clone() }.start(machine)
     }
 }

@@ -71,3 +71,34 @@ impl Cluster for Client {
         self.inner().timeout()
     }
 }
+
+impl Client {
+    /// Superseded by [`BlockingStore::propose`](super::BlockingStore::propose).
+    /// Proposes a command to the state machine that the cluster was founded with, and returns its result. The
+    /// command is applied only once, even if it has to be sent several times.
+    #[doc(hidden)]
+    pub fn propose(&self, command: Bytes, call: Call<'_>) -> Result<Bytes, Failure> {
+        self.propose_on(None, command, call)
+    }
+
+    /// Superseded by [`BlockingStore::propose`](super::BlockingStore::propose).
+    /// As [`Client::propose`], to the object of this name. `None` stands for the default object.
+    #[doc(hidden)]
+    pub fn propose_on(&self, on: Option<&str>, command: Bytes, call: Call<'_>) -> Result<Bytes, Failure> {
+        self.wait(call, async |client| client.propose_command(on, command).await)
+    }
+
+    /// Superseded by [`BlockingStore::query`](super::BlockingStore::query).
+    /// Queries the state machine that the cluster was founded with.
+    #[doc(hidden)]
+    pub fn query(&self, query: Bytes, call: Call<'_>) -> Result<Bytes, Failure> {
+        self.query_on(None, query, call)
+    }
+
+    /// Superseded by [`BlockingStore::query`](super::BlockingStore::query).
+    /// As [`Client::query`], but queries the object of this name. `None` stands for the default object.
+    #[doc(hidden)]
+    pub fn query_on(&self, on: Option<&str>, query: Bytes, call: Call<'_>) -> Result<Bytes, Failure> {
+        self.wait(call, async |client| client.send_query(on, query).await)
+    }
+}

@@ -57,19 +57,19 @@ pub trait Store {
 
 impl Store for Client {
     fn set(&self, key: &str, value: Value, call: Call<'_>) -> Result<Written, Failure> {
-        self.wait(call, async |client| client.set_value(key, value).await)
+        self.wait(call, async |client| client.set_key(key, value).await)
     }
 
     fn get(&self, key: &str, call: Call<'_>) -> Result<Option<Item>, Failure> {
-        self.wait(call, async |client| client.get(key).await)
+        self.wait(call, async |client| client.get_key(key).await)
     }
 
     fn delete(&self, key: &str, call: Call<'_>) -> Result<Deleted, Failure> {
-        self.wait(call, async |client| client.delete(key).await)
+        self.wait(call, async |client| client.delete_key(key).await)
     }
 
     fn keys(&self, prefix: &str, call: Call<'_>) -> Result<Vec<String>, Failure> {
-        self.wait(call, async |client| client.keys(prefix).await)
+        self.wait(call, async |client| client.list_keys(prefix).await)
     }
 
     fn watch(&self, request: WatchRequest, call: Call<'_>) -> Result<Watcher, Failure> {

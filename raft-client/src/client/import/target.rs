@@ -126,7 +126,11 @@ impl Target<'_> {
 
     /// Renews a lease. Returns whether it exists.
     pub(super) async fn keep(&self, id: i64) -> Result<bool, ImportError> {
-        match self.client.request(Request::Post { path: &format!("/api/leases/{id}/keep"), json: "" }).await {
+        match self
+            .client
+            .send_request(Request::Post { path: &format!("/api/leases/{id}/keep"), json: "" })
+            .await
+        {
             Err(error) if is_lease_missing(&error) => Ok(false),
             result => Ok(result.map(|_| true)?),
         }
@@ -134,7 +138,7 @@ impl Target<'_> {
 
     /// Ends a lease, if it exists.
     pub(super) async fn revoke(&self, id: i64) -> Result<(), ImportError> {
-        match self.client.request(Request::Delete { path: &format!("/api/leases/{id}") }).await {
+        match self.client.send_request(Request::Delete { path: &format!("/api/leases/{id}") }).await {
             Err(error) if !is_lease_missing(&error) => Err(error.into()),
             _ => Ok(()),
         }
@@ -150,7 +154,7 @@ impl Target<'_> {
     }
 
     async fn post(&self, path: &str, body: &Value) -> Result<(), ClientError> {
-        self.client.request(Request::Post { path, json: &body.to_string() }).await.map(drop)
+        self.client.send_request(Request::Post { path, json: &body.to_string() }).await.map(drop)
     }
 }
 

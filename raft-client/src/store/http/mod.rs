@@ -46,15 +46,15 @@ impl Client {
 
 impl Backend for Client {
     fn get<'a>(&'a self, key: &'a str, options: Options) -> Response<'a, Option<Item>> {
-        Box::pin(async move { Ok(self.with_options(options)?.get(key).await?) })
+        Box::pin(async move { Ok(self.with_options(options)?.get_key(key).await?) })
     }
 
     fn set<'a>(&'a self, key: &'a str, value: Value, options: Options) -> Response<'a, Written> {
-        Box::pin(async move { Ok(self.with_options(options)?.set_value(key, value).await?) })
+        Box::pin(async move { Ok(self.with_options(options)?.set_key(key, value).await?) })
     }
 
     fn delete<'a>(&'a self, key: &'a str, options: Options) -> Response<'a, Deleted> {
-        Box::pin(async move { Ok(self.with_options(options)?.delete(key).await?) })
+        Box::pin(async move { Ok(self.with_options(options)?.delete_key(key).await?) })
     }
 
     fn transact(&self, txn: Transaction, options: Options) -> Response<'_, (TransactionResult, Revision)> {
@@ -108,23 +108,23 @@ impl Backend for Client {
     }
 
     fn watch(&self, request: WatchRequest, options: Options) -> Response<'_, Watch> {
-        Box::pin(async move { Ok(Watch::new(self.with_options(options)?.watch(request).await?)) })
+        Box::pin(async move { Ok(Watch::new(self.with_options(options)?.start_watch(request).await?)) })
     }
 
     fn propose<'a>(&'a self, on: Option<&'a str>, command: Bytes, options: Options) -> Response<'a, Bytes> {
-        Box::pin(async move { Ok(self.with_options(options)?.propose_on(on, command).await?) })
+        Box::pin(async move { Ok(self.with_options(options)?.propose_command(on, command).await?) })
     }
 
     fn query<'a>(&'a self, on: Option<&'a str>, query: Bytes, options: Options) -> Response<'a, Bytes> {
-        Box::pin(async move { Ok(self.with_options(options)?.query_on(on, query).await?) })
+        Box::pin(async move { Ok(self.with_options(options)?.send_query(on, query).await?) })
     }
 
     fn request<'a>(&'a self, request: Request<'a>, options: Options) -> Response<'a, String> {
-        Box::pin(async move { Ok(self.with_options(options)?.request(request).await?) })
+        Box::pin(async move { Ok(self.with_options(options)?.send_request(request).await?) })
     }
 
     fn keys<'a>(&'a self, prefix: &'a str, options: Options) -> Response<'a, Vec<String>> {
-        Box::pin(async move { Ok(self.with_options(options)?.keys(prefix).await?) })
+        Box::pin(async move { Ok(self.with_options(options)?.list_keys(prefix).await?) })
     }
 
     fn status(&self, options: Options) -> Response<'_, String> {

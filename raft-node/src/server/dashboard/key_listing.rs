@@ -150,7 +150,7 @@ pub(super) async fn read_lease(
     id: LeaseId,
     options: ReadOptions,
 ) -> Result<Option<LeaseInfo>, RequestError> {
-    let mut next = node.leases(LeaseId(id.0.saturating_sub(1)), 1, false, options).await?;
+    let mut next = node.list_leases(LeaseId(id.0.saturating_sub(1)), 1, false, options).await?;
     Ok(next.pop().filter(|info| info.lease == id))
 }
 
@@ -175,7 +175,7 @@ impl Item {
             limit: 1,
             show: ListingContent::Values,
         };
-        let found = node.range(listing, None, options).await?.0.items.pop();
+        let found = node.read_range(listing, None, options).await?.0.items.pop();
         let Some(KeyValue { value: Some(mut start), revision, version, lease, .. }) = found else {
             return Ok(None);
         };

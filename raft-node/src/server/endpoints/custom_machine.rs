@@ -27,7 +27,7 @@ pub(super) async fn propose(call: &mut RequestContext<'_>) -> Result<Response, P
     check_size(call, query.on.as_deref())?;
     let (command, media, _reservation) = call.body().await?;
     let command = checked(command, media)?;
-    let applied = call.node.propose_on(query.on.as_deref(), command, options).await;
+    let applied = call.node.propose_command(query.on.as_deref(), command, options).await;
     let Applied { answer, revision } = applied.map_err(|error| problem(call, query.on.as_deref(), error))?;
     let mut response = respond(call, answer, media, Some(revision.0))?;
     response.headers_mut().insert(RAFT_REVISION, HeaderValue::from(revision.0));
@@ -40,7 +40,7 @@ pub(super) async fn query(call: &mut RequestContext<'_>) -> Result<Response, Pro
     check_size(call, query.on.as_deref())?;
     let (request, media, _reservation) = call.body().await?;
     let request = checked(request, media)?;
-    let response = call.node.query_on(query.on.as_deref(), request, query.read_options()).await;
+    let response = call.node.run_query(query.on.as_deref(), request, query.read_options()).await;
     let response = response.map_err(|error| problem(call, query.on.as_deref(), error))?;
     if let Some(refusal) = refusal(&response, media) {
         return Err(Problem::bad_request(refusal));

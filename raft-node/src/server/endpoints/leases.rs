@@ -100,14 +100,14 @@ pub(super) async fn grant(request: JsonRequest<'_>) -> JsonResult {
     let LeaseRequest { ttl_ms, lease } = request.parse()?;
     let lease = lease.map(lease_id).transpose()?;
     let LeaseId(lease) =
-        request.node.grant_lease(lease, Duration::from_millis(ttl_ms), request.write_options()).await?;
+        request.node.create_lease(lease, Duration::from_millis(ttl_ms), request.write_options()).await?;
     document(&LeaseAnswer { lease, ttl_ms })
 }
 
 /// `POST /api/leases/{id}/keep`.
 pub(super) async fn keep(request: JsonRequest<'_>) -> JsonResult {
     let lease = named(request.named)?;
-    let ttl = request.node.keep_lease(lease, request.write_options()).await?;
+    let ttl = request.node.renew_lease(lease, request.write_options()).await?;
     document(&LeaseAnswer { lease: lease.0, ttl_ms: ttl.as_millis().try_into().unwrap_or(u64::MAX) })
 }
 
@@ -125,7 +125,7 @@ pub(super) async fn keep_all(request: JsonRequest<'_>) -> JsonResult {
 /// `DELETE /api/leases/{id}`.
 pub(super) async fn revoke(request: JsonRequest<'_>) -> JsonResult {
     let lease = named(request.named)?;
-    let count = request.node.revoke_lease(lease, request.write_options()).await?;
+    let count = request.node.delete_lease(lease, request.write_options()).await?;
     document(&RevokeAnswer { success: true, lease: lease.0, count })
 }
 
@@ -143,7 +143,7 @@ pub(super) async fn show(request: JsonRequest<'_>) -> JsonResult {
 pub(super) async fn list(request: JsonRequest<'_>) -> JsonResult {
     let after = LeaseId(request.query.after_lease);
     let limit = request.query.limit.map_or(MAX_LEASES_PER_PAGE, |limit| limit.min(MAX_LEASES_PER_PAGE));
-    let found = request.node.leases(after, limit, false, request.query.read_options()).await?;
+    let found = request.node.list_leases(after, limit, false, request.query.read_options()).await?;
     let more = found.len() == limit as usize;
     document(&Leases { leases: found.iter().map(Lease::from).collect(), more })
 }

@@ -79,7 +79,7 @@ pub(super) async fn delete(call: &mut RequestContext<'_>) -> Result<Response, Pr
         }
         plain => plain?,
     };
-    let deleted = call.node.delete(key.clone(), options).await?;
+    let deleted = call.node.delete_key(key.clone(), options).await?;
     Ok(response::json(render_delete(&key, deleted)))
 }
 
@@ -121,7 +121,7 @@ pub(super) async fn session(call: &mut RequestContext<'_>) -> Result<Response, P
     let timeout = call.query()?.timeout;
     let (body, _, _reservation) = call.body().await?;
     let client = input::parse_session(&body)?;
-    call.node.open_session(client, timeout).await?;
+    call.node.register_session(client, timeout).await?;
     Ok(response::json(&b"{\"success\":true}"[..]))
 }
 
@@ -144,7 +144,7 @@ pub(super) async fn read(
     }
     let _copy = api.budgets.copies.wait(2 * api.max_value).await?;
     // A linearizable read has caught up by now, so this node's own state is recent enough.
-    Ok(node.get(key, ReadOptions { consistency: Consistency::Stale, ..options }).await?)
+    Ok(node.get_key(key, ReadOptions { consistency: Consistency::Stale, ..options }).await?)
 }
 
 /// `GET /api/get/{key}` and `GET /api/get?key=`.

@@ -74,7 +74,7 @@ pub(super) async fn watch(call: &RequestContext<'_>) -> Result<Response, Problem
     let last_event = last_event(call.headers())?;
     let since = last_event.or(query.since);
     let request = WatchRequest { keys: selected(&query)?, since, previous: query.previous };
-    let watcher = match call.node.watch(request).await {
+    let watcher = match call.node.watch_within(request, None).await {
         // After an error, the browser would not connect once more.
         Err(error) if last_event.is_some() && is_transient(&error) => {
             return Ok(response::events(StreamSource::beginning(last(error), None)));
