@@ -89,7 +89,8 @@ struct Contender {
 /// As for every read.
 pub(crate) async fn list_leases(node: &Node, query: &Query) -> Result<LeaseListing, RequestError> {
     let limit = query.limit.unwrap_or(MAX_LEASES).min(MAX_LEASES);
-    let mut found = node.leases(LeaseId(query.after_lease), limit + 1, true, query.read_options()).await?;
+    let mut found =
+        node.list_leases(LeaseId(query.after_lease), limit + 1, true, query.read_options()).await?;
     let more = found.len() > limit as usize;
     found.truncate(limit as usize);
     // This node has caught up by now.
@@ -126,7 +127,7 @@ async fn find_locks(
     let mut names = BTreeSet::new();
     let mut after = LeaseId(0);
     loop {
-        let page = node.leases(after, MAX_LEASES, true, options).await?;
+        let page = node.list_leases(after, MAX_LEASES, true, options).await?;
         let Some(last) = page.last() else { return Ok(names) };
         after = last.lease;
         for name in page.iter().flat_map(lock_names).filter(|name| name.starts_with(prefix)) {
@@ -159,7 +160,7 @@ async fn read_lock(node: &Node, name: &str, options: ReadOptions) -> Result<Opti
             limit: BATCH_KEYS,
             show: ListingContent::Values,
         };
-        let (page, _) = node.range(listing, None, options).await?;
+        let (page, _) = node.read_range(listing, None, options).await?;
         rest = page.items.last().filter(|_| page.more).map(|last| keys.split_after(&last.key, false).1);
         for item in page.items {
             let id = str::from_utf8(&item.key[prefix.len()..]).unwrap_or_default();

@@ -75,7 +75,7 @@ pub(super) async fn search(node: &Node, query: &Query, limit: u32) -> Result<Sea
         while counts(query) || !found.more {
             let keys = position.as_ref().map_or(keys.clone(), |last| keys.clone().split_after(last, false).1);
             let listing = Listing { keys, descending: false, limit: batch_keys, show: ListingContent::Keys };
-            let (page, revision) = node.range(listing.clone(), None, options).await?;
+            let (page, revision) = node.read_range(listing.clone(), None, options).await?;
             // This node has caught up by now.
             options = ReadOptions { consistency: Consistency::Stale, ..options };
             found.revision = revision.0;
@@ -110,7 +110,7 @@ async fn read_lengths(
     let mut keys = page.items.iter().map(|item| &item.key[..]).chain(after);
     if keys.any(|key| str::from_utf8(key).is_err()) {
         let listing = Listing { show: ListingContent::Values, ..listing };
-        return Ok(node.range(listing, None, options).await?.0.into());
+        return Ok(node.read_range(listing, None, options).await?.0.into());
     }
     let after = after.map(|key| utf8_prefix(key).to_owned());
     let request = ListRequest { prefix: prefix.to_owned(), after, limit: listing.limit, values: true };

@@ -112,7 +112,7 @@ pub(crate) fn selected(query: &Query) -> Result<Keys, RequestError> {
 
 /// `GET /api/keys`.
 pub(crate) async fn range(node: &Node, query: &Query, options: ReadOptions) -> Result<Vec<u8>, RequestError> {
-    let (mut page, revision) = node.range(listing(query)?, query.revision, options).await?;
+    let (mut page, revision) = node.read_range(listing(query)?, query.revision, options).await?;
     let sizes = query.truncate.map(|max| {
         let values = page.items.iter_mut().filter_map(|item| item.value.as_mut());
         values.map(|value| truncate(value, max as usize)).collect()

@@ -188,7 +188,7 @@ pub(super) async fn resolve(request: JsonRequest<'_>) -> JsonResult {
     let FailedJobAction { queue, id, revision, retry } = request.parse()?;
     let keys = Keys::One(format!("{queue}{FAILED}{id}").into());
     let listing = Listing { keys, descending: false, limit: 1, show: ListingContent::Values };
-    let job = request.node.range(listing, None, request.query.read_options()).await?.0.items.pop();
+    let job = request.node.read_range(listing, None, request.query.read_options()).await?.0.items.pop();
     let Some(value) = job.filter(|job| job.revision.0 == revision).and_then(|job| job.value) else {
         return Err(RequestError::ConditionFailed { current: None });
     };

@@ -43,7 +43,7 @@ impl<'a> Reader<'a> {
     pub(super) async fn count(self, prefix: &str) -> Result<u64, RequestError> {
         let keys = Keys::starting_with(prefix.as_bytes());
         let listing = Listing { keys, descending: false, limit: 1, show: ListingContent::Count };
-        Ok(self.node.range(listing, None, self.options).await?.0.count)
+        Ok(self.node.read_range(listing, None, self.options).await?.0.count)
     }
 
     /// Visits the keys with a prefix. `after` is the rest of a key.
