@@ -99,13 +99,14 @@ def measure_hosts(run: Run) -> None:
         run.record(metric, values, system)
 
 
-def take_over(data: Path, port: int, overwrites: int = 0) -> float:
+def take_over(data: Path, port: int, mib: int | None, overwrites: int = 0) -> float:
     """Returns the milliseconds from a node's start to its first read. Then overwrites 1,000 keys."""
     from raft_py import Key, RaftNode
 
     writes = [Key(f"cache/{n}").set(os.urandom(200).hex(), ttl=3600) for n in range(1000)]
+    options: dict[str, Any] = {"request_timeout": TIMEOUT, "history_mib": mib, "snapshot_mib": mib}
     began = time.perf_counter()
-    with RaftNode("a", port, single=True, data_dir=data, workers=True, request_timeout=TIMEOUT) as node:
+    with RaftNode("a", port, single=True, data_dir=data, workers=True, **options) as node:
         assert node.get("cache/0") or overwrites
         took = time.perf_counter() - began
         for _ in range(overwrites):
@@ -115,11 +116,13 @@ def take_over(data: Path, port: int, overwrites: int = 0) -> float:
 
 def measure_takeover(run: Run) -> None:
     overwrites, (port,) = {OURS: 320, BASELINE: 20}, free_ports(1)
-    for system, count in overwrites.items():
-        take_over(run.directory / system, port, run.scaled(count))
-    rounds = [{it: take_over(run.directory / it, port) for it in overwrites} for _ in range(run.scaled(5))]
-    for system in overwrites:
-        run.record("time", [one[system] for one in rounds], system)
+    for metric, mib in (("default", None), ("tutorial", 4)):
+        starts = {it: partial(take_over, run.directory / f"{metric}-{it}", port, mib) for it in overwrites}
+        for system, count in overwrites.items():
+            starts[system](run.scaled(count))
+        rounds = [{system: start() for system, start in starts.items()} for _ in range(run.scaled(5))]
+        for system in overwrites:
+            run.record(metric, [one[system] for one in rounds], system)
 
 
 def measure_syncs(run: Run) -> None:
@@ -146,12 +149,15 @@ HOST_ROWS = [
     Row("linearizable", "… without local reads", "ms"),
     Row("set_many", "`set_many` of 100 keys with `MAX_BYTES` on those hosts", "ms"),
 ]
-TAKEOVER_ROW = Row("time", "Takeover of 1,000 keys after 320,000 writes, against one after 20,000", "ms")
+TAKEOVER_ROWS = [
+    Row("default", "Takeover of 1,000 keys after 320,000 writes, against one after 20,000", "ms"),
+    Row("tutorial", "… with `history_mib=4, snapshot_mib=4`, as in the tutorial", "ms"),
+]
 SYNCS_ROW = Row("syncs", "100 calls of `cache.set` in a second with a TTL, against without one", "syncs")
 
 _workload = partial(Workload, paired=True, baseline=BASELINE, needs=NEEDS)
 WORKLOADS = [
     _workload("cache-hosts", measure_hosts, HOST_ROWS, 75, baseline=REDIS, needs=(*NEEDS, *NEEDS_REDIS)),
-    _workload("takeover", measure_takeover, [TAKEOVER_ROW], 30, needs=("raft_py",)),
+    _workload("takeover", measure_takeover, TAKEOVER_ROWS, 40, needs=("raft_py",)),
     _workload("ttl-syncs", measure_syncs, [SYNCS_ROW], 30),
 ]
