@@ -1,16 +1,12 @@
 // The Leases view: a page of leases with their keys, and the locks of all leases.
 
-import { Refused, Unreachable } from "./api.js";
 import { age, attribute, byId, fill, h, hidden, isolated, number, plural, text } from "./dom.js";
 import { credentials } from "./login.js";
 import { linkTo } from "./navigation.js";
+import { Poller } from "./poller.js";
 import { previewOf } from "./row.js";
 import { beginning, visibleKey } from "./values.js";
 
-/** The minimum delay between two requests. */
-const POLL_MS = 1000;
-/** After a slow request, the delay is this many times its duration, up to a maximum. */
-const BACKOFF = 20;
 const MAX_POLL_MS = 10_000;
 /** How many characters of a key or value are displayed. */
 const MAX_CHARACTERS = 80;
@@ -87,9 +83,7 @@ export class Leases {
   #api;
   /** The last lease before the page that is displayed; null on the first page. */
   #after = null;
-  /** @type {AbortController | null} */
-  #request = null;
-  #dueAt = 0;
+  #poller = new Poller("leases", MAX_POLL_MS);
 
   /** @param {import("./api.js").Api} api */
   constructor(api) {
@@ -99,30 +93,13 @@ export class Leases {
 
   /** @param {string | null} after The last lease before the page to display. */
   open(after) {
-    this.#request?.abort();
-    this.#request = null;
     this.#after = after;
-    this.#dueAt = 0;
+    this.#poller.reset();
   }
 
   /** Reloads the page if that is due. Leases expire without any change that the event stream reports. */
   async poll() {
-    if (this.#request !== null || Date.now() < this.#dueAt || document.hidden) return;
-    const request = new AbortController();
-    const startedAt = Date.now();
-    this.#request = request;
-    try {
-      this.#show(await this.#api.leases(this.#after, byId("lock-prefix").value, request.signal));
-      this.#dueAt = Date.now() + Math.min(Math.max(POLL_MS, BACKOFF * (Date.now() - startedAt)), MAX_POLL_MS);
-    } catch (error) {
-      if (request.signal.aborted) return;
-      if (!(error instanceof Refused || error instanceof Unreachable)) throw error;
-      const reason = error.status === 404 ? "this node's release does not list them" : error.status < 500 ? error.detail : "the last request has failed";
-      text(byId("leases-problem"), `The leases cannot be updated: ${reason}`);
-      this.#dueAt = Date.now() + POLL_MS;
-    } finally {
-      if (this.#request === request) this.#request = null;
-    }
+    await this.#poller.poll(async (signal) => this.#show(await this.#api.leases(this.#after, byId("lock-prefix").value, signal)));
   }
 
   /** @param {{ leases: Lease[], locks: Lock[], more: boolean, more_locks?: boolean }} page */
@@ -133,7 +110,6 @@ export class Leases {
     const isFiltered = isPaged || hasMoreLocks || prefix !== "";
     const visibility = "Authorization" in credentials() ? " that your token can read" : "";
     text(byId("no-locks"), isFiltered ? "No matching locks." : `No lock${visibility} is held.`);
-    text(byId("leases-problem"), "");
     text(byId("locks-scope"), isPaged ? "Only for the leases on this page" : hasMoreLocks ? "There are more locks: filter by name" : "");
     fill(byId("lock-rows"), locks, () => locks.map(lockRow));
     // The remaining times are updated in place, so that links keep the keyboard focus.

@@ -3,12 +3,9 @@
 import { newName, Refused, Unreachable } from "./api.js";
 import { attribute, byId, fill, h, hidden, isolated, number, text } from "./dom.js";
 import { linkTo } from "./navigation.js";
+import { Poller } from "./poller.js";
 import { visible, visibleJson, visibleKey, visibleLines } from "./values.js";
 
-/** The minimum delay between two requests. */
-const POLL_MS = 1000;
-/** After a slow request, the delay is this many times its duration, up to a maximum. */
-const BACKOFF = 20;
 const MAX_POLL_MS = 30_000;
 const STATES = ["waiting", "running", "delayed", "failed"];
 
@@ -57,14 +54,12 @@ export class Queues {
   #api;
   /** @type {{ queue: string, state: string, after: string } | null} The page of jobs; null for all queues. */
   #page = null;
-  /** @type {AbortController | null} */
-  #request = null;
-  #dueAt = 0;
+  #poller = new Poller("queues", MAX_POLL_MS);
 
   /** @param {import("./api.js").Api} api */
   constructor(api) {
     this.#api = api;
-    byId("queue-prefix").addEventListener("input", () => this.#reload());
+    byId("queue-prefix").addEventListener("input", () => this.#poller.reset());
   }
 
   /** @param {URLSearchParams} parameters */
@@ -78,35 +73,15 @@ export class Queues {
     for (const id of ["no-jobs", "jobs-next", "failed-tasks"]) hidden(byId(id), true);
     hidden(byId("queue-list"), this.#page !== null);
     hidden(byId("all-queues"), this.#page === null);
-    this.#reload();
-  }
-
-  #reload() {
-    this.#request?.abort();
-    this.#request = null;
-    this.#dueAt = 0;
+    this.#poller.reset();
   }
 
   /** Reloads the view if that is due. */
   async poll() {
-    if (this.#request !== null || Date.now() < this.#dueAt || document.hidden) return;
-    const request = new AbortController();
-    const startedAt = Date.now();
-    this.#request = request;
-    try {
-      if (this.#page === null) this.#showQueues(await this.#api.queues("", { prefix: byId("queue-prefix").value }, request.signal));
-      else this.#showJobs(await this.#api.queues("/jobs", this.#page, request.signal));
-      text(byId("queues-problem"), "");
-      this.#dueAt = Date.now() + Math.min(Math.max(POLL_MS, BACKOFF * (Date.now() - startedAt)), MAX_POLL_MS);
-    } catch (error) {
-      if (request.signal.aborted) return;
-      if (!(error instanceof Refused || error instanceof Unreachable)) throw error;
-      const reason = error.status === 404 ? "this node's release does not list them" : error.status < 500 ? error.detail : "the last request has failed";
-      text(byId("queues-problem"), `The queues cannot be updated: ${reason}`);
-      this.#dueAt = Date.now() + POLL_MS;
-    } finally {
-      if (this.#request === request) this.#request = null;
-    }
+    await this.#poller.poll(async (signal) => {
+      if (this.#page === null) this.#showQueues(await this.#api.queues("", { prefix: byId("queue-prefix").value }, signal));
+      else this.#showJobs(await this.#api.queues("/jobs", this.#page, signal));
+    });
   }
 
   /** @param {{ queues: object[], more: boolean, failed_jobs: Job[], failed_tasks: Task[] }} listing */
@@ -185,6 +160,6 @@ export class Queues {
     attribute(outcome, "data-error", String(!succeeded));
     hidden(byId("job-list"), false);
     outcome.focus();
-    this.#reload();
+    this.#poller.reset();
   }
 }

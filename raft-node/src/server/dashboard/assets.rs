@@ -71,6 +71,7 @@ const MODULES: &[(&str, &str)] = &[
     ("summary.js", include_asset!("summary.js")),
     ("members.js", include_asset!("members.js")),
     ("happened.js", include_asset!("happened.js")),
+    ("poller.js", include_asset!("poller.js")),
     ("queues.js", include_asset!("queues.js")),
     ("remembered.js", include_asset!("remembered.js")),
     ("history.js", include_asset!("history.js")),
