@@ -24,7 +24,7 @@ from suite_python import BASELINE
 ROUND_TRIP = 0.03
 REQUEST_KEYS = ("django.contrib.sessions.cache1", "a", "b", "c")
 BULK = {str(n): VALUE for n in range(100)}
-TTL = 2
+TTL = 5
 
 
 class HostProxy(LatencyProxy):
@@ -159,5 +159,5 @@ _workload = partial(Workload, paired=True, baseline=BASELINE, needs=NEEDS)
 WORKLOADS = [
     _workload("cache-hosts", measure_hosts, HOST_ROWS, 75, baseline=REDIS, needs=(*NEEDS, *NEEDS_REDIS)),
     _workload("takeover", measure_takeover, TAKEOVER_ROWS, 40, needs=("raft_py",)),
-    _workload("ttl-syncs", measure_syncs, [SYNCS_ROW], 30),
+    _workload("ttl-syncs", measure_syncs, [SYNCS_ROW], 35),
 ]
