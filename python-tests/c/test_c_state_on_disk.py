@@ -257,3 +257,24 @@ def test_the_example_with_sqlite(make_cluster: MakeCluster) -> None:
     shutil.rmtree(node.data / "database-words")
     cluster.start()
     assert node.ask("?raft") == "4"
+
+
+def test_a_saved_state_from_another_history_is_not_served(node: SumsNode, tmp_path: Path) -> None:
+    node.add()
+    assert node.stop() == 0
+    shutil.copytree(node.data, tmp_path / "image")
+    node.cluster.start()
+    node.add()
+    assert node.stop() == 0
+    shutil.move(node.data, tmp_path / "abandoned")
+    shutil.move(tmp_path / "image", node.data)
+    node.cluster.start()
+    for n in range(10):
+        node.http.set_key("k", n).ok()
+    assert node.stop() == 0
+    shutil.copytree(tmp_path / "abandoned/database-a", node.data / "database-a", dirs_exist_ok=True)
+    node.cluster.start()
+    assert b"Restart the node" in node.http.post("/api/query?on=a", b"", OCTETS).body
+    node.kill()
+    node.cluster.start()
+    assert node.total().sum == 1

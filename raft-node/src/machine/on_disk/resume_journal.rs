@@ -184,6 +184,17 @@ impl ResumeJournal {
         self.skip_versions(0).map(|()| results)
     }
 
+    /// Call this once the replica has reached the stored commit index. A command that remains is from another
+    /// history of this node.
+    pub(super) fn check_replayed(&self) -> Result<(), String> {
+        self.replayed.iter().try_for_each(|record| match record.call {
+            Call::Command { index, .. } => {
+                Err(self.replay_failed(&format!("the log lacks its command {index}")))
+            }
+            Call::Version(_) => Ok(()),
+        })
+    }
+
     fn replay_failed(&self, reason: &str) -> String {
         self.remove_files();
         format!("the saved state cannot be resumed: {reason}. Restart the node, which recreates its files")

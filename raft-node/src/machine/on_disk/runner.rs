@@ -188,6 +188,12 @@ impl OnDiskState {
         Ok(results)
     }
 
+    fn query(&mut self, query: &Bytes) -> Result<Bytes, String> {
+        self.live()?;
+        self.journal.check_replayed()?;
+        self.machine.query(query)
+    }
+
     fn run_version(&mut self, version: u32) -> Result<(), String> {
         self.live()?;
         if version <= self.journal.version {
@@ -333,7 +339,7 @@ impl OnDiskMachine {
             state.await_copy();
             state.live()?;
             if state.journal.is_replaying() {
-                return Ok(false);
+                return state.journal.check_replayed().map(|()| false);
             }
             state.journal.prepare_snapshot(&mark);
             state.machine.save(&mark)?;
@@ -399,7 +405,7 @@ impl StateMachine for OnDiskMachine {
     }
 
     fn query(&self, query: &Bytes) -> Bytes {
-        let result = self.state.borrow_mut().live().and_then(|machine| machine.query(query));
+        let result = self.state.borrow_mut().query(query);
         self.errors.check(result).unwrap_or_default()
     }
 
