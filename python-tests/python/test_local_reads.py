@@ -185,3 +185,15 @@ def test_a_transaction_is_stale_only_if_its_path_says_so_and_it_only_reads(node:
             request("POST", "/api/txn", "{}", "stale", 0.1)
     with pytest.raises(BadRequestError, match="cannot be stale"):
         node._backend.handle().native.request("POST", stale, '{"then":[{"delete":{"key":"a"}}]}', None, None)
+
+
+@pytest.mark.full
+@pytest.mark.usefixtures("clock")
+def test_an_entry_that_a_write_found_missing_stays_missing(hosts: Hosts) -> None:
+    cache = cache_of(hosts.worker)
+    for write in (lambda: cache.delete_matching("*"), lambda: cache.touch("k", 60)):
+        put(hosts.worker, 1)
+        with hosts.lagging():
+            run_blocking(cache_of(hosts.leader_client).delete("k"))
+            assert not run_blocking(write())
+            assert get(hosts.worker) is None

@@ -191,7 +191,8 @@ class SharedCache:
         key, expiry = self._key(name), Expiry.after(timeout)
         if expiry.has_passed:
             return await self.delete(name)
-        while (item := await self._store.item(key, consistency="linearizable")) is not None:
+        # A transaction renews the watermark for local reads, also if the entry is missing.
+        while (item := (await self._store.txn([], [Key(key).get()])).results[0]) is not None:
             if not cache_entries.is_live(item.value):
                 break
             # A number is not rewritten, so that increments cannot delay this.
@@ -250,6 +251,8 @@ class SharedCache:
     async def delete_matching(self, pattern: str) -> int:
         """Deletes the entries whose names match a glob pattern. Returns their number."""
         found = await cache_patterns.find(self._store, self._prefix, pattern)
+        if not found:  # Renew the watermark, because the local replica may still have a match.
+            await self.has(pattern)
         return len(await self._for_each_live(list(found), cache_entries.deletion))
 
     async def _for_each_live(self, keys: list[str], action: Callable[[str], list[Operation]]) -> list[str]:
