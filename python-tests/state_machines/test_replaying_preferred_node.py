@@ -9,6 +9,8 @@ from raft_py import RaftNode, replicated
 
 # The replicas that wait for an event in each command, by their `id`.
 GATES = {}
+# One long command would be reported as hung after a second, so the replay has many short ones.
+MISSED = 300
 
 
 class Counter:
@@ -18,7 +20,7 @@ class Counter:
     @replicated
     def add(self):
         if gate := GATES.get(id(self)):
-            gate.wait(TIMEOUT)
+            gate.wait(0.1)
         self.count += 1
         return self.count
 
@@ -43,7 +45,8 @@ def test_it_reports_the_replay_and_leads_afterwards(tmp_path):
             lambda: Http("127.0.0.1", ports["b"]).post("/api/members", preferred).ok(), "a is preferred"
         )
         nodes[0].stop()
-        assert counter.add() == 1
+        for _ in range(MISSED):
+            counter.add()
 
         gate = GATES[id(replaying)] = threading.Event()
         restarted = create("a", replaying)
@@ -51,7 +54,7 @@ def test_it_reports_the_replay_and_leads_afterwards(tmp_path):
         stack.callback(gate.set)
         restarted.start()
         eventually(lambda: "commands left to apply" in str(restarted.status()), "it says so")
-        assert counter.add() == 2
+        assert counter.add() == MISSED + 1
         gate.set()
         eventually(lambda: restarted.status()["leader_id"] == "a", "it leads")
-        assert counter.add() == 3
+        assert counter.add() == MISSED + 2
