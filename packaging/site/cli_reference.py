@@ -11,7 +11,7 @@ Every `raft-server` command and option, as in `--help`. Options that a subcomman
 under its parent. For examples, see the [CLI guide](../guides/cli.md)."""
 SETTINGS_INTRODUCTION = """\
 Every node setting, with its default. A flag overrides the environment variable, which overrides `raft.toml`.
-Each heading except `config` is a key in that file.
+Each heading except `config` is a key in that file. An embedded node reads neither source.
 See [Configuration](../operations/configuration.md) for the syntax, and
 [`RaftNode`](python.md#raftnode) for the Python arguments and their units."""
 SECTION = re.compile(

@@ -162,3 +162,14 @@ def test_a_leader_of_the_previous_release_neither_serves_nor_forwards_it(make_cl
         of_old, of_new = (run([*command, node.node_id], env={"RAFT_TOKEN": token}) for node in cluster)
         assert "before 0.8.0" in of_old.one_line_error()
         assert ("payments" if name in ALLOWED else f"the token {name} ") in of_new.out + of_new.err
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("name", ["reader", "tenant", "backup"])
+def test_the_dashboard_offers_browsing_only_where_it_is_allowed(follower, open_dashboard, name):
+    url = f"http://{follower.endpoints.partition(',')[0]}/"
+    dashboard = open_dashboard(SimpleNamespace(url=url), view="objects")
+    dashboard.find("#token").fill(follower.tokens[name])
+    dashboard.page.get_by_role("button", name="Log in").click()
+    dashboard.page.wait_for_selector("body[data-may-browse] #object-panels h2")
+    assert dashboard.page.get_by_label("Browse data of wallet").is_visible() == (name in ALLOWED)

@@ -291,3 +291,11 @@ def test_no_code_of_the_program_runs():
         with pytest.raises(BadRequestError):
             page_of(values, index, "total")
     assert calls == []
+
+
+def test_a_position_names_the_key_that_it_has_selected():
+    assert page_of({(1, 2): {None: 5}}, "@0", "@0").value == "<tuple of 2> 1, 2: None: 5"
+
+
+def test_replicas_list_a_small_set_of_strings_in_the_same_order():
+    assert [row[1] for row in page_of(set("abcdefghij")).rows] == [repr(it) for it in "abcdefghij"]

@@ -52,6 +52,7 @@ export class Permissions {
   /** @param {Allowed} allowed */
   #show(allowed) {
     attribute(document.body, "data-read-only", String(!allowed.write));
+    attribute(document.body, "data-may-browse", String(allowed.backup));
     byId("value").readOnly = !allowed.write;
     text(byId("read-only"), allowed.write ? "" : `The token ${allowed.token} is read-only.`);
     hidden(byId("manage"), !allowed.manage && !allowed.backup);

@@ -26,6 +26,8 @@ PAGE_ROWS = 50
 _NESTED_LENGTH, _ROW_LENGTH, _VALUE_LENGTH = 40, 120, 100_000
 _PREVIEW_ITEMS = 4
 _MAX_INT_BITS = 2000
+# Sets of up to this many strings are sorted, because their order differs between replicas.
+_MAX_SORTED_ITEMS = 200
 _CONTAINERS = (dict, list, tuple, deque, set, frozenset)
 _STRINGS = (str, bytes, bytearray)
 _KEY_PARSERS: dict[type, Any] = {str: str, int: int, UUID: UUID, date: date.fromisoformat}
@@ -99,6 +101,9 @@ def _slice(items: object, base: Any, start: int, stop: int) -> Sequence[Any]:
     if base in (list, tuple):
         return list(base.__getitem__(items, slice(start, stop)))
     count = base.__len__(items)
+    is_small_set = base in (set, frozenset) and count <= _MAX_SORTED_ITEMS
+    if is_small_set and set(map(type, base.__iter__(items))) == {str}:
+        return sorted(base.__iter__(items))[start:stop]
     if start > count // 2 and hasattr(base, "__reversed__"):
         return list(islice(base.__reversed__(items), count - stop, count - start))[::-1]
     return list(islice(base.__iter__(items), start, stop))
@@ -192,20 +197,24 @@ def read_page(parts: Mapping[str, object], path: Sequence[str], offset: int) -> 
     """Lists the children of the value at a path. `parts` has the objects of a state machine by name."""
     modules = {type(part).__module__ for part in parts.values()}
     value = parts[""] if list(parts) == [""] else parts
+    label = ""
     for step in path:
-        parent, value = value, _Children(value, modules).find(step)
+        children = _Children(value, modules)
+        parent, value = value, children.find(step)
         if value is _MISSING:
             raise BadRequestError(
                 f"{_summary(parent, _NESTED_LENGTH, modules)} has no attribute, key or index "
                 f"{shorten(step, _ROW_LENGTH)!r}: shorten the path to list what it has"
             )
+        if match := _POSITION.fullmatch(step):  # A command may have moved another key to this position.
+            ((name, _),) = children.between(int(match[1]), int(match[1]) + 1)
+            label += f"{_preview(name, modules)[0]}: "
     if (text := _format_scalar(value, _VALUE_LENGTH)) is not None:
-        return Page([], [], [], None, text)
+        return Page([], [], [], None, label + text)
     children, end, rows, steps = _Children(value, modules), offset + PAGE_ROWS, [], []
     for position, (name, child) in enumerate(children.between(offset, end), offset):
         named, (text, has_more) = children.step_of(position, name, child), _preview(child, modules)
         rows.append([named or f"@{position} {_preview(name, modules)[0]}", text])
         steps.append((named or f"@{position}") if has_more else None)
-    return Page(
-        ["Name", "Value"], rows, steps, end if end < children.count else None, _summary(value, 0, modules)
-    )
+    following = end if end < children.count else None
+    return Page(["Name", "Value"], rows, steps, following, label + _summary(value, 0, modules))
