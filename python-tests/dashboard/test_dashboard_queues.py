@@ -38,7 +38,7 @@ def test_failures_and_pages_of_jobs(
     fail_celery_task(shared_cluster[0].address, MARKUP)
     dashboard = open_dashboard(shared_cluster[1], size=size, theme=theme)
     expect(dashboard.find("#queue-rows th")).to_have_text([MARKUP, "celery/queues/celery"])
-    expect(dashboard.find(".jobs .exception")).to_have_text([f"ValueError: {MARKUP}", f"OSError: {MARKUP}"])
+    expect(dashboard.find(".jobs .exception")).to_have_text([f"OSError: {MARKUP}", f"ValueError: {MARKUP}"])
     expect(dashboard.find("#job-rows pre")).to_contain_text(MARKUP)
     dashboard.find("#task-rows summary").press("Enter")
     expect(dashboard.find("#task-rows pre")).to_contain_text("raise OSError(reason)", use_inner_text=True)

@@ -60,7 +60,7 @@ class HttpApi:
         entries = {}
         for item in page["items"]:
             value = item["value"]
-            if isinstance(value, dict):
+            if isinstance(value, dict) and "$base64" in value:
                 value = base64.b64decode(value["$base64"])
             entries[item["key"]] = Entry(number(value), item["revision"], item["created"])
         return page["revision"], entries
