@@ -253,7 +253,7 @@ def test_every_key_can_be_opened():
     value = {key: [n] for n, key in enumerate(keys)}
     steps = page_of(value).steps
     assert steps == [*map(str, typed), *(f"@{n}" for n in range(len(typed), len(keys)))]
-    assert [page_of(value, step, "0").value for step in steps] == [str(n) for n in range(len(keys))]
+    assert [page_of(value, step).rows for step in steps] == [[["0", str(n)]] for n in range(len(keys))]
 
 
 def test_previews_are_short_and_other_libraries_are_opaque():

@@ -339,7 +339,7 @@ impl OnDiskMachine {
             state.await_copy();
             state.live()?;
             if state.journal.is_replaying() {
-                return state.journal.check_replayed().map(|()| false);
+                return Ok(false);
             }
             state.journal.prepare_snapshot(&mark);
             state.machine.save(&mark)?;

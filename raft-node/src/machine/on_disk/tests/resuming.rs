@@ -185,7 +185,11 @@ fn a_state_is_rebuilt_unless_the_log_and_the_journal_lead_to_it() {
         change(&mut host.options);
         read(&host.start())
     };
-    assert_eq!(state_after(&|options| options.commit_index = LogIndex(1)), "1");
+    let mut host = Host::with_saved_command();
+    host.options.commit_index = LogIndex(1);
+    let mut resumed = host.start();
+    apply(&mut resumed, &[1], 8);
+    assert_eq!((read(&resumed), host.applied.load(Relaxed)), ("1".into(), 0));
     assert_eq!(state_after(&|options| options.commit_index = LogIndex::ZERO), "0");
     assert_eq!(state_after(&|options| options.incarnation = Incarnation(2)), "0");
     assert_eq!(state_after(&|options| fs::remove_dir_all(&options.directory).unwrap()), "0");
