@@ -251,8 +251,6 @@ class SharedCache:
     async def delete_matching(self, pattern: str) -> int:
         """Deletes the entries whose names match a glob pattern. Returns their number."""
         found = await cache_patterns.find(self._store, self._prefix, pattern)
-        if not found:  # Renew the watermark, because the local replica may still have a match.
-            await self.has(pattern)
         return len(await self._for_each_live(list(found), cache_entries.deletion))
 
     async def _for_each_live(self, keys: list[str], action: Callable[[str], list[Operation]]) -> list[str]:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import contextlib
 import math
+import re
 import weakref
 from collections.abc import Iterable
 from dataclasses import replace
@@ -27,6 +28,8 @@ from raft_py._threads import ProcessLock
 _MAX_STALENESS = 1.0
 # A follower learns of a commit about a millisecond after the leader's clients do.
 _CATCH_UP_SECONDS = 0.002
+# A cache lists keys only at the current revision.
+_LINEARIZABLE_PATH = re.compile(r"/api/(txn|delete|keys\?.*)")
 
 
 class _Watermark:
@@ -51,7 +54,7 @@ _watermarks: weakref.WeakKeyDictionary[Backend, _Watermark] = weakref.WeakKeyDic
 
 
 class _TrackingBackend(Backend):
-    """Renews a watermark with each transaction and deletion."""
+    """Renews a watermark with each transaction, deletion and listing."""
 
     def __init__(self, backend: Backend, watermark: _Watermark) -> None:
         super().__init__(backend.timeout, backend.protocols)
@@ -60,7 +63,7 @@ class _TrackingBackend(Backend):
     async def call(self, mode: Mode, name: str, *arguments: Any) -> Any:
         began, previous = now(), self._watermark.revision
         response = await self._backend.call(mode, name, *arguments)
-        if name == "request" and arguments[1] in ("/api/txn", "/api/delete"):
+        if name == "request" and _LINEARIZABLE_PATH.fullmatch(arguments[1]):
             self._watermark.renew(response["revision"], began, previous)
         return response
 
