@@ -31,7 +31,8 @@ def test_it_reports_the_replay_and_leads_afterwards(tmp_path):
 
     def create(name, counter):
         settings = {"peers": peers, "data_dir": tmp_path / name, "request_timeout": TIMEOUT}
-        return RaftNode(name, ports[name], state_machine=counter, **settings)
+        # After a pause, the leader would otherwise send a snapshot instead of the missed commands.
+        return RaftNode(name, ports[name], state_machine=counter, snapshot_mib=0, **settings)
 
     with ExitStack() as stack:
         counter, replaying = Counter(), Counter()
