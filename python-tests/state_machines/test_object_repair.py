@@ -72,7 +72,9 @@ def follow(cluster, advice):
 
 def test_the_advice_after_a_deployment_without_a_version_repairs_the_replicas(cluster, tmp_path):
     start(cluster, counts=(0, 0, 0))
-    for n in (2, 1, 0):
+    for n, leader in ((2, "n0"), (1, "n0"), (0, "n1")):
+        # A restarted node may install the leader's snapshot, so the two must have the same state.
+        make_leader(cluster.nodes[n], leader)
         cluster.deploy(n, it=FixedStock)
         if n == 2:
             cluster.objects[2]["it"].restock()
