@@ -242,7 +242,10 @@ impl Consensus {
         let Some(id) = round.term_id() else { return true };
         let is_known = self.lineages.terms.id_of(term) == Some(id);
         let is_accepted = if is_known || self.supported_level() < Level::FORK_DETECTION {
-            true
+            // This server's history may have forked from a term whose leader still has a quorum. That leader
+            // ignores the later term of a disk that was rolled back, so a refusal would not depose it.
+            let is_from_earlier_leader = is_from_leader && term < self.term();
+            !(is_from_earlier_leader && self.leader().is_none() && self.has_forked_from(from))
         } else if is_from_leader {
             self.check_new_leader(from, term, id)
         } else {
@@ -349,6 +352,7 @@ mod tests {
     use super::super::{EntryLog, Start};
     use super::*;
     use crate::entry::{Entry, Genesis};
+    use crate::message::AppendEntries;
     use crate::types::ClusterId;
 
     /// A server that has restarted at level 1, with only the uncommitted first entry of this cluster.
@@ -364,5 +368,34 @@ mod tests {
     fn two_first_terms_are_distinguished_before_lineages_are_stored() {
         assert!(restarted(7).can_follow(&restarted(7).lineage().terms));
         assert!(!restarted(7).can_follow(&restarted(8).lineage().terms));
+    }
+
+    #[test]
+    fn the_leader_of_an_earlier_term_is_rejected_if_it_has_committed_beyond_the_next_term_start() {
+        for (committed, is_accepted) in [(1, true), (2, false)] {
+            let first = restarted(7);
+            let genesis = first.log.get(LogIndex(1)).unwrap().clone();
+            let noop = Entry { index: LogIndex(2), term: Term(2), payload: Payload::Noop };
+            let log = EntryLog::new(vec![genesis, noop]);
+            let mut start = Start { log, supported: Level::LATEST, ..start(first.configuration().clone()) };
+            (start.hard_state.term, start.commit_index) = (Term(2), LogIndex(2));
+            let mut server = Consensus::new(start);
+            let entry = |index| EntryId { index: LogIndex(index), term: Term(1) };
+            server.note_term(Term(2), TermStart { id: TermId(2), after: entry(1) });
+            let theirs = Lineage { committed: entry(committed), ..first.lineage() };
+            server.note_lineage(&named("n1"), &theirs, Level::LATEST);
+
+            let mut round = Round::default();
+            round.add_term_id(theirs.terms.id_of(Term(1)).unwrap());
+            let mut heartbeat = Message::AppendEntries(AppendEntries {
+                term: Term(1),
+                prev_log_index: LogIndex(committed),
+                prev_log_term: Term(1),
+                entries: vec![],
+                leader_commit: LogIndex(committed),
+                round,
+            });
+            assert_eq!(server.check_term_id(&named("n1"), &mut heartbeat), is_accepted);
+        }
     }
 }
