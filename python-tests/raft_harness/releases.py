@@ -16,8 +16,9 @@ from raft_harness.process import REPOSITORY
 _RELEASE_0_4 = "58e2f575"
 _RELEASE_0_5 = "ee4279e2"
 _RELEASE_0_6 = "aa4c1e29"
-PREVIOUS_RELEASE = "0265dd79"
-PREVIOUS_VERSION = "0.7.0"
+_RELEASE_0_7 = "0265dd79"
+PREVIOUS_RELEASE = "bab71d61"
+PREVIOUS_VERSION = "0.8.0"
 _UNOPTIMISED = "MATURIN_PEP517_ARGS=--profile dev", "CARGO_PROFILE_DEV_DEBUG=0"
 _RELEASES = REPOSITORY / "target/releases"
 
@@ -59,6 +60,11 @@ def previous_package() -> Path:
     """Returns a directory for PYTHONPATH with the previous release's raft_py, unoptimised. Its wheel can be
     unzipped there."""
     return _package(PREVIOUS_RELEASE, *_UNOPTIMISED)
+
+
+def package_of_0_7() -> Path:
+    """An unoptimised 0.7.0, the last release without the inspection of objects."""
+    return _package(_RELEASE_0_7, *_UNOPTIMISED)
 
 
 def package_of_0_6() -> Path:

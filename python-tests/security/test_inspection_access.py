@@ -15,7 +15,7 @@ from raft_harness.ledger import LedgerCluster
 from raft_harness.libraft import Library
 from raft_harness.object_cluster import ObjectCluster
 from raft_harness.python_binding import make_leader
-from raft_harness.releases import previous_package
+from raft_harness.releases import package_of_0_7
 from raft_py import RaftClient, RaftError
 from raft_py._kv.requests import Request
 from raft_py.database import Database
@@ -147,10 +147,10 @@ def test_the_raw_requests_of_python_and_c_are_refused(follower, name):
 
 @pytest.mark.long
 @pytest.mark.deadline(4000)
-def test_a_leader_of_the_previous_release_neither_serves_nor_forwards_it(make_cluster, tmp_path):
+def test_a_leader_of_0_7_neither_serves_nor_forwards_it(make_cluster, tmp_path):
     cluster = make_cluster(2, kind=LedgerCluster, env={"LEDGER_TOKEN_FILE": str(token_file(tmp_path, ROOT))})
     old, new = cluster
-    old.package, cluster.headers = previous_package(), {"authorization": f"Bearer {ROOT}"}
+    old.package, cluster.headers = package_of_0_7(), {"authorization": f"Bearer {ROOT}"}
     cluster.start(60)
     with RaftClient([old.address], timeout=TIMEOUT, token=ROOT) as admin:
         make_leader(admin, old.node_id)
