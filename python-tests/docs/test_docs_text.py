@@ -66,6 +66,7 @@ def test_comments_and_messages_name_pages_that_exist() -> None:
         "database.md",
         "monitoring.md",
         "operations/upgrades.md#databases-before-cluster-version-6",
+        "reference/older-releases.md#databases-before-cluster-version-6",
     ],
 )
 def test_pages_that_released_messages_name_exist(link: str) -> None:
