@@ -54,7 +54,7 @@ pub(crate) struct MembershipChanges {
     steps_down: Option<Time>,
     /// The index of the configuration that is idle (`idle.rs`). Not recorded: searching again is harmless.
     #[serde(skip)]
-    rests_at: Option<LogIndex>,
+    idle_at: Option<LogIndex>,
 }
 
 impl MembershipChanges {

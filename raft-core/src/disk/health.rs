@@ -38,7 +38,7 @@ pub struct DiskHealth {
     /// The cause that `full` describes.
     pub(crate) fault: Option<DiskFault>,
     /// When a leader with a full disk next tries to free space and to transfer leadership.
-    pub(crate) make_way_at: Time,
+    pub(crate) retry_at: Time,
     /// How many more snapshots the leader may take to free space.
     pub(crate) snapshots_left: u8,
 }

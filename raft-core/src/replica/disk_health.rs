@@ -59,8 +59,8 @@ impl Replica {
         }
         let too_long = self.storage.in_flight.as_ref().map(|batch| batch.since + self.disk_timeout());
         let leads = self.consensus.leads();
-        let make_way = (leads && disk.is_full() && disk.snapshots_left > 0).then_some(disk.make_way_at);
-        Time::sooner(too_long, make_way)
+        let retry = (leads && disk.is_full() && disk.snapshots_left > 0).then_some(disk.retry_at);
+        Time::sooner(too_long, retry)
     }
 
     /// Checks how long the batch in flight has taken.
@@ -108,7 +108,7 @@ impl Replica {
         let disk = &mut self.consensus.disk;
         disk.full = Some(reason.clone());
         if disk.fault.replace(fault) != Some(fault) {
-            (disk.make_way_at, disk.snapshots_left) = (self.now, SNAPSHOTS_TO_FREE_SPACE);
+            (disk.retry_at, disk.snapshots_left) = (self.now, SNAPSHOTS_TO_FREE_SPACE);
             self.consensus.notify(Notice::DiskFull { reason });
             self.free_disk_space();
         }
@@ -133,10 +133,10 @@ impl Replica {
         // A leadership transfer may last an election timeout, and the leader takes no requests meanwhile.
         let pause = FULL_DISK_RETRY_INTERVAL.max(self.disk_timeout() * 3);
         let disk = &mut self.consensus.disk;
-        if !leads || !disk.is_full() || disk.is_hung() || disk.make_way_at > self.now {
+        if !leads || !disk.is_full() || disk.is_hung() || disk.retry_at > self.now {
             return;
         }
-        disk.make_way_at = self.now + pause;
+        disk.retry_at = self.now + pause;
         if disk.snapshots_left > 0 {
             disk.snapshots_left -= 1;
             self.snapshots.marks.want();
@@ -326,7 +326,7 @@ mod tests {
         let mut replica = leader();
         replica.consensus.timing.election_timeout_max = FULL_DISK_RETRY_INTERVAL * 2;
         replica.step(replica.now, Event::DiskFull { reason: "no room".into() });
-        assert!(replica.consensus.disk.make_way_at > replica.now + replica.disk_timeout() * 2);
+        assert!(replica.consensus.disk.retry_at > replica.now + replica.disk_timeout() * 2);
     }
 
     #[test]

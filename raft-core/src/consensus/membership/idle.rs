@@ -8,8 +8,8 @@ use super::super::{Consensus, MemberRole, Promotion, RoleState};
 impl Consensus {
     /// Whether this server leads, and the membership is idle.
     pub(super) fn is_membership_idle(&self) -> bool {
-        let rests_at = self.leadership().and_then(|leadership| leadership.changes.rests_at);
-        let is_membership_idle = rests_at == Some(self.configurations.index());
+        let idle_at = self.leadership().and_then(|leadership| leadership.changes.idle_at);
+        let is_membership_idle = idle_at == Some(self.configurations.index());
         debug_assert!(
             !is_membership_idle || self.next_by_introduction().or(self.next_by_refusal()).is_none()
         );
@@ -30,14 +30,14 @@ impl Consensus {
             && !self.admission.introduced().values().any(|introduction| introduction.is_another_disk);
         if let RoleState::Leader(leadership) = &mut self.role {
             let is_membership_idle = is_settled && leadership.changes.departing.is_empty();
-            leadership.changes.rests_at = is_membership_idle.then_some(self.configurations.index());
+            leadership.changes.idle_at = is_membership_idle.then_some(self.configurations.index());
         }
     }
 
     /// Makes a leader search again, because a peer has said something about itself or about this server.
     pub(in super::super) fn end_membership_idle(&mut self) {
         if let RoleState::Leader(leadership) = &mut self.role {
-            leadership.changes.rests_at = None;
+            leadership.changes.idle_at = None;
         }
     }
 }
