@@ -5,6 +5,7 @@
 //! log index is evicted; clocks play no part. The commands of an evicted session cannot be executed twice,
 //! because numbered commands of an unknown session are refused.
 
+mod numbered_commands;
 mod snapshot;
 
 use alloc::collections::BTreeMap;
@@ -18,6 +19,7 @@ use crate::entry::{ClientId, Sequence, SessionStep};
 use crate::outcome::{CommandResult, Outcome};
 use crate::types::LogIndex;
 
+use numbered_commands::NumberedCommands;
 use snapshot::SessionSnapshots;
 
 /// The maximum number of sessions.
@@ -72,7 +74,7 @@ enum Session {
     /// full.
     Only(Option<ExecutedCommand>),
     /// Numbered commands. Answers below `floor` are no longer kept.
-    Numbered { floor: u64, executed: BTreeMap<u64, ExecutedCommand> },
+    Numbered { floor: u64, executed: NumberedCommands },
 }
 
 impl Session {
@@ -88,9 +90,7 @@ impl Session {
     fn executed(&mut self, sequence: Sequence) -> Option<&mut ExecutedCommand> {
         match (self, sequence) {
             (Session::Only(executed), Sequence::Only) => executed.as_mut(),
-            (Session::Numbered { executed, .. }, Sequence::Number { number, .. }) => {
-                executed.get_mut(&number)
-            }
+            (Session::Numbered { executed, .. }, Sequence::Number { number, .. }) => executed.get_mut(number),
             _ => None,
         }
     }
@@ -122,7 +122,7 @@ impl Session {
             Session::Only(None) => {}
             Session::Only(Some(executed)) => executed.outcome.result = CommandResult::SequenceReused,
             Session::Numbered { floor, executed } => {
-                while executed.remove(floor).is_some() {
+                while executed.pop_first_if(|first| first == *floor).is_some() {
                     *floor += 1;
                 }
                 // A command with a lower number may still be on its way.
@@ -201,7 +201,8 @@ impl Sessions {
         let mut freed = 0;
         let verdict = match (step.sequence, known) {
             (Sequence::Open, None) => {
-                self.insert(index, &step.client, Session::Numbered { floor: 1, executed: BTreeMap::new() });
+                let executed = NumberedCommands::default();
+                self.insert(index, &step.client, Session::Numbered { floor: 1, executed });
                 answer(CommandResult::SessionOpen)
             }
             (Sequence::Open, Some(Session::Numbered { .. })) => answer(CommandResult::SessionOpen),
@@ -216,10 +217,10 @@ impl Sessions {
             (Sequence::Number { .. }, None) => answer(CommandResult::SessionExpired),
             (Sequence::Number { number, answered_below }, Some(Session::Numbered { floor, executed })) => {
                 *floor = answered_below.min(number).max(*floor);
-                while let Some(answered) = executed.first_entry().filter(|first| first.key() < floor) {
-                    freed += answered.remove().cost();
+                while let Some((_, answered)) = executed.pop_first_if(|first| first < *floor) {
+                    freed += answered.cost();
                 }
-                match executed.get(&number) {
+                match executed.get_mut(number) {
                     Some(executed) => repeat(index, executed, command),
                     None if number < *floor => answer(CommandResult::SequenceReused),
                     None => DedupDecision::Execute,
@@ -268,7 +269,7 @@ impl Sessions {
                 self.answer_bytes += cost;
                 self.answer_bytes -= before.as_ref().map_or(0, ExecutedCommand::cost);
                 if executed.len() > MAX_ANSWERS
-                    && let Some((oldest, forgotten)) = executed.pop_first()
+                    && let Some((oldest, forgotten)) = executed.pop_first_if(|_| true)
                 {
                     *floor = oldest + 1;
                     self.answer_bytes -= forgotten.cost();

@@ -269,7 +269,7 @@ mod tests {
             let encoded = sessions.iter().flat_map(|session| postcard::to_allocvec(session).unwrap());
             Bytes::from([VERSION].into_iter().chain(encoded).collect::<Vec<u8>>())
         };
-        let open = |index| (LogIndex(index), Session::Numbered { floor: 1, executed: BTreeMap::new() });
+        let open = |index| (LogIndex(index), Session::Numbered { floor: 1, executed: Default::default() });
         let cases = [
             (Bytes::new(), "a piece of the sessions is of another version"),
             (Bytes::from_static(&[2]), "a piece of the sessions is of another version"),
