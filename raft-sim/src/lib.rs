@@ -23,6 +23,7 @@
 //!
 //! - One whose leases outlast its processes. They must expire neither early nor late.
 //! - One whose disks are permanently slow. It must elect and keep leaders, and end a TTL on time.
+//! - One whose leaders are partitioned with a minority, where clients read. No read may be stale.
 //! - One whose disks are rolled back and wiped without restriction. It must not serve two histories.
 //! - One whose operator restores images, copies data directories and replaces hosts. It must keep its writes
 //!   and its members.
@@ -154,6 +155,7 @@ pub fn run_forcing(seed: u64, options: &Options, forced: &[Fault]) -> RunResult 
     run_next(&|| World::for_lease_restarts(seed, options), World::run_lease_restarts);
     run_next(&|| World::for_slow_disks(seed, options), World::run_slow_disks);
     run_next(&|| World::for_priorities(seed, options), World::run_priorities);
+    run_next(&|| World::for_stranded_leaders(seed, options), World::run_stranded_leaders);
     run_next(&|| World::for_disaster(seed, options, forced), World::run_disaster);
     run_next(&|| World::for_procedures(seed, options, forced), World::run_procedures);
     run_next(&|| World::for_comparisons(seed, options, forced), World::run_comparisons);

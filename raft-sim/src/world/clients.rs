@@ -154,6 +154,16 @@ impl World {
         }
     }
 
+    /// Sends one request to this server, without deduplication or retries. The first client sends it, so that
+    /// one must have no operations of its own.
+    pub(super) fn ask_once(&mut self, at: usize, kind: OperationKind) {
+        let (client, operation) = (0, self.history.ask(kind, self.now));
+        self.clients.clients[client].protection = Deduplication::None;
+        self.log_story(|| format!("client {client} asks n{} for operation {operation}: {kind:?}", at + 1));
+        let question = self.question(client, operation, kind);
+        self.send_to(at, client, operation, question);
+    }
+
     fn choose(&mut self, client: usize) -> OperationKind {
         let keys = self.plan.keys as u64;
         let known = &self.clients.clients[client];
@@ -265,7 +275,10 @@ impl World {
         // Sometimes use another server, so that every server gets requests.
         let other = self.clients.rng.one_in(4);
         let place = if other { self.clients.rng.index(there.len()) } else { known.prefers % there.len() };
-        let at = there[place];
+        self.send_to(there[place], client, operation, question);
+    }
+
+    fn send_to(&mut self, at: usize, client: usize, operation: usize, question: ClientRequest) {
         self.history.attempted(operation);
         self.clients.attempts.push(Attempt {
             client,

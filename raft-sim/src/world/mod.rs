@@ -37,6 +37,7 @@ mod slow_links;
 mod snapshot_comparison;
 mod sole_voters;
 mod startup_reads;
+mod stranded_leaders;
 mod timeline_capture;
 mod transactions;
 

@@ -174,6 +174,10 @@ bugs! {
     ReadWithoutRound,
     /// A new leader reads before an entry of its term is committed (dissertation §6.4, step 1).
     ReadBeforeTermStart,
+    /// A leader gives a follower a read index without a round, although the two are no quorum.
+    FollowerReadWithoutQuorum,
+    /// A new leader gives a follower a read index before an entry of its term is committed.
+    FollowerReadBeforeTermStart,
     /// A round counts as confirmed without a majority, so a deposed leader still answers.
     StaleLeaderServes,
     /// A round counts as confirmed by every server heard within the *longest* election timeout: a lease
