@@ -76,6 +76,11 @@ impl ApiRequest<'_> {
         self.target.starts_with("/api/txn")
     }
 
+    /// Whether it reads one key, or is a transaction that only reads.
+    pub(super) fn is_key_read(&self) -> bool {
+        self.idempotency.is_none() && (self.is_transaction() || self.target.starts_with("/api/raw/"))
+    }
+
     /// Whether a node serves it without the leader.
     pub(super) fn is_stale_read(&self) -> bool {
         self.idempotency.is_none()

@@ -10,7 +10,8 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use super::api_request::ApiRequest;
 use super::endpoints::Endpoints;
-use super::failover::CallOutcome;
+use super::failover::{CallOutcome, send_once};
+use super::local_endpoint::LocalEndpoint;
 use super::retry_state::RetryState;
 use super::{Status, wire};
 use crate::system::single_flight::SingleFlight;
@@ -89,7 +90,11 @@ impl Endpoints {
     }
 
     /// Asks a node for the members. If the leader is a known endpoint, the client asks it first from now on.
-    async fn discover(&self) {
+    async fn discover(self: &Arc<Self>) {
+        if self.local.get().is_some() {
+            let endpoints = Arc::clone(self);
+            self.background.spawn(async move { endpoints.check_local_node().await });
+        }
         let retry = RetryState::new(self, DISCOVERY_INTERVAL);
         let outcome = self.call(&ApiRequest::report("/api/status"), &retry).await;
         let Ok(CallOutcome::Response(response)) = outcome else { return };
@@ -100,5 +105,13 @@ impl Endpoints {
         if let Some(position) = status.leader_address.and_then(|address| self.position(&address)) {
             self.prefer(position);
         }
+    }
+
+    /// Asks the node on this host for its status, so that no read has to discover that it is unavailable.
+    async fn check_local_node(&self) {
+        let Some(local) = self.local.get() else { return };
+        let (endpoint, request) = (&self.given[LocalEndpoint::POSITION], ApiRequest::report("/api/status"));
+        let status = send_once(endpoint, &request, DISCOVERY_INTERVAL).await.and_then(|it| wire::report(&it));
+        local.record_status(status.ok().as_ref());
     }
 }
