@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import pickle
 import random
 import time
 from collections.abc import Callable
@@ -124,7 +125,7 @@ def test_a_value_that_does_not_fit_is_logged_and_becomes_a_miss(
     settings: dict[str, int], max_bytes: int | None, caplog: pytest.LogCaptureFixture
 ) -> None:
     with solo(request_timeout=60, **settings) as node:
-        cache, large = Blocking(node, max_bytes), bytes(1_100_000)
+        cache, large = Blocking(node, max_bytes), random.randbytes(1_100_000)
         cache.set_many({"a": "outdated", "b": "outdated"}, LONG)
         assert "not cached" not in caplog.text
         assert cache.set_many({"a": large, "b": "new"}, LONG) == ["a"]
@@ -133,6 +134,23 @@ def test_a_value_that_does_not_fit_is_logged_and_becomes_a_miss(
         assert caplog.text.count("is not cached") == 2
         with pytest.raises(TooLargeError):
             cache.add("c", large, LONG, must_fit=True)
+
+
+@pytest.mark.parametrize("max_bytes", [pytest.param(None, marks=pytest.mark.full), 64 << 20])
+def test_a_value_above_the_size_limits_is_compressed(node: RaftNode, max_bytes: int | None) -> None:
+    cache, large = Blocking(node, max_bytes), {"schema": "field " * 800_000}
+    assert (cache.set_many({"a": large}, LONG), cache.add("b", large, LONG)) == ([], True)
+    assert cache.touch("a", None)
+    assert (cache.get("a"), cache.get_many("ab")) == (large, {"a": large, "b": large})
+    stored = node[cache_entries.key_of("c/", "a")][cache_entries.DEADLINE_BYTES :]
+    assert pickle.loads(stored) == large, "earlier releases read it in this way"
+    assert b"raft_py" not in stored
+
+
+@pytest.mark.full
+def test_small_and_incompressible_values_are_only_pickled() -> None:
+    for value in (bytes(1_000_000), random.randbytes(1_100_000)):
+        assert cache_entries.encode(value) == cache_entries.pickled(value)
 
 
 @pytest.mark.long

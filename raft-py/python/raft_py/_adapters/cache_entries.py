@@ -5,7 +5,8 @@ with the entry's deadline in wall-clock time, because a TTL does not count the t
 down. The deadline is big-endian, so a transaction can check it by comparing the value. The key also has a
 TTL, which frees its memory.
 
-An integer is stored in a second key, where the store can increment it. Any other value is pickled.
+An integer is stored in a second key, where the store can increment it. Any other value is pickled. A
+large pickle is compressed into one that decompresses itself when it is loaded, so every release reads it.
 """
 
 from __future__ import annotations
@@ -15,6 +16,7 @@ import pickle
 import re
 import time
 import zlib
+from collections.abc import Callable
 from typing import Any, NamedTuple
 
 from raft_py._adapters.connection import escape
@@ -31,6 +33,8 @@ _HASH_AND_NAME = re.compile(r"[0-9a-f]{4}/([^#]*)")
 _PICKLE_PROTOCOL = 5
 # What a key and its lease take in a node's memory, roughly, beyond the key and the value.
 _KEY_OVERHEAD = 256
+# A longer pickle is compressed, because it is near the default maximum value size or above it.
+_MAX_UNCOMPRESSED_BYTES = 1 << 20
 
 
 class Expiry(NamedTuple):
@@ -82,6 +86,16 @@ class Entry(NamedTuple):
         return [Key(self.key).set(deadline + self.content, ttl=ttl), number.delete()]
 
 
+class _CallWhenLoaded(NamedTuple):
+    """Its pickle loads as the result of a function."""
+
+    function: Callable[[bytes], Any]
+    argument: object
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return self.function, (self.argument,)
+
+
 def key_of(prefix: str, name: str) -> str:
     """Returns the key of an entry."""
     escaped = escape(name)
@@ -111,8 +125,12 @@ def size_of(key: str, stored: object) -> int:
 
 def encode(value: Any) -> bytes | int:
     """Returns the content of an entry."""
-    is_number = type(value) is int and -(2**63) <= value < 2**63
-    return value if is_number else pickled(value)
+    if type(value) is int and -(2**63) <= value < 2**63:
+        return value
+    if len(content := pickled(value)) <= _MAX_UNCOMPRESSED_BYTES:
+        return content
+    decompressed = _CallWhenLoaded(zlib.decompress, zlib.compress(content, zlib.Z_BEST_SPEED))
+    return min(content, pickled(_CallWhenLoaded(pickle.loads, decompressed)), key=len)
 
 
 def pickled(value: Any) -> bytes:
