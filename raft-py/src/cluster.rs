@@ -285,13 +285,19 @@ impl Cluster {
             .into_py_any(py)
     }
 
-    /// Waits for the changes of a watcher that follow the revision `after`, which Python has taken.
-    fn next_changes(&self, py: Python<'_>, watcher: &AsyncWatcher, after: u64, wait: Wait) -> Outcome {
+    /// Waits until `received_changes` has a result for the revision `after`.
+    fn wait_for_changes(&self, py: Python<'_>, watcher: &AsyncWatcher, after: u64, wait: Wait) -> Outcome {
         let watcher = watcher.open().map_err(|failure| to_py_err(py, failure))?;
-        let work = |_| async move { watcher.lock().await.next(after).await };
-        self.call(py, Options::default(), Some(wait), work, |py, found| {
-            Ok(changes(py, &changes_to_json(&found))?.unbind())
-        })
+        let work = |_| async move { watcher.wait(after).await };
+        self.call(py, Options::default(), Some(wait), work, |py, ()| Ok(py.None()))
+    }
+
+    /// Returns the changes that follow the revision `after`, which Python has taken. Returns `None` if they
+    /// have not arrived, or if this node or client was closed.
+    fn received_changes(&self, py: Python<'_>, watcher: &AsyncWatcher, after: u64) -> Outcome {
+        let watcher = watcher.open().map_err(|failure| to_py_err(py, failure))?;
+        let found = watcher.received_after(after).filter(|_| self.has_thread());
+        found.map(|found| changes(py, &changes_to_json(&found))).transpose()?.into_py_any(py)
     }
 
     /// Grants a lease, and renews it from then on.

@@ -1,5 +1,6 @@
 //! Watchers of the store: a blocking one, and one for asyncio.
 
+use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -8,12 +9,16 @@ use pyo3::prelude::*;
 use raft_fork::sync;
 use raft_node::blocking::wait::ProcessLocal;
 use raft_node::blocking::{self, BlockingStore, Changes, Failure};
-use raft_node::store::{Watch, WatchRequest};
+use raft_node::store::{Changed, Watch, WatchRequest};
 use tokio::sync::Mutex;
+use tokio::task::JoinSet;
 
 use crate::blocking_calls::{Options, blocking_while, closed, options, while_wanted};
 use crate::errors::to_py_err;
 use crate::values::read;
+
+/// An async watch stops reading ahead after so many bytes of changes, until Python has taken them.
+const READ_AHEAD_BYTES: usize = 1 << 20;
 
 /// Follows the changes of some keys.
 #[pyclass(frozen, module = "raft_py._native")]
@@ -84,7 +89,7 @@ pub(crate) fn watch(
     Ok(Watcher { watcher, reached: AtomicU64::default(), is_closed, wanted })
 }
 
-/// Follows the changes of some keys, for asyncio. `Cluster.next_changes` waits for them.
+/// Follows the changes of some keys, for asyncio. `Cluster.wait_for_changes` waits for them.
 #[pyclass(frozen, module = "raft_py._native")]
 pub(crate) struct AsyncWatcher {
     /// `None` after it was closed.
@@ -97,7 +102,11 @@ pub(crate) struct AsyncWatcher {
 impl From<Watch> for AsyncWatcher {
     fn from(watcher: Watch) -> AsyncWatcher {
         let began = watcher.revision().0;
-        let watcher = ProcessLocal::new(Mutex::new(RedeliveringWatcher { watcher, last: None }));
+        let watcher = ProcessLocal::new(BufferedWatcher {
+            watch: Arc::new(Mutex::new(watcher)),
+            received: Arc::default(),
+            read_ahead: Mutex::default(),
+        });
         AsyncWatcher { began, watcher: sync::Mutex::new(Some(Arc::new(watcher))) }
     }
 }
@@ -116,22 +125,47 @@ impl AsyncWatcher {
     }
 }
 
-type SharedWatcher = Arc<ProcessLocal<Mutex<RedeliveringWatcher>>>;
+type SharedWatcher = Arc<ProcessLocal<BufferedWatcher>>;
 
-/// A watcher that redelivers its last changes until Python has taken them. An event loop may end before that.
-pub(crate) struct RedeliveringWatcher {
-    watcher: Watch,
-    last: Option<Arc<Changes>>,
+/// A watcher that reads ahead, because each wait costs Python several iterations of its event loop.
+pub(crate) struct BufferedWatcher {
+    watch: Arc<Mutex<Watch>>,
+    /// Changes stay here until Python asks for later ones. An event loop may end before it has taken them.
+    received: Arc<sync::Mutex<VecDeque<Arc<Changes>>>>,
+    /// At most one task. Dropping the set ends it.
+    read_ahead: Mutex<JoinSet<()>>,
 }
 
-impl RedeliveringWatcher {
-    /// Returns the changes that follow a revision.
-    pub(crate) async fn next(&mut self, after: u64) -> Result<Arc<Changes>, Failure> {
-        let changes = match self.last.take().filter(|last| last.revision.0 > after) {
-            Some(last) => last,
-            None => Arc::new(poll_fn(|context| self.watcher.poll_change(context)).await?),
-        };
-        Ok(Arc::clone(self.last.insert(changes)))
+impl BufferedWatcher {
+    /// Returns the changes that follow a revision if they have arrived, and drops the earlier ones.
+    pub(crate) fn received_after(&self, revision: u64) -> Option<Arc<Changes>> {
+        let mut received = self.received.lock();
+        while received.pop_front_if(|changes| changes.revision.0 <= revision).is_some() {}
+        received.front().cloned()
+    }
+
+    /// Waits for the changes that follow a revision, and then reads ahead in the background.
+    pub(crate) async fn wait(&self, after: u64) -> Result<(), Failure> {
+        let mut read_ahead = self.read_ahead.lock().await;
+        read_ahead.shutdown().await;
+        let mut watch = Arc::clone(&self.watch).lock_owned().await;
+        if self.received_after(after).is_none() {
+            let changes = poll_fn(|context| watch.poll_change(context)).await?;
+            self.received.lock().push_back(Arc::new(changes));
+        }
+        let received = Arc::clone(&self.received);
+        let cost = |it: &Changes| it.changes.iter().map(Changed::cost).sum::<usize>();
+        let mut bytes: usize = received.lock().iter().map(|changes| cost(changes)).sum();
+        read_ahead.spawn(async move {
+            // An error is dropped, because an outage may end before the next wait. One that lasts recurs.
+            while bytes < READ_AHEAD_BYTES
+                && let Ok(changes) = poll_fn(|context| watch.poll_change(context)).await
+            {
+                bytes += cost(&changes);
+                received.lock().push_back(Arc::new(changes));
+            }
+        });
+        Ok(())
     }
 }
 

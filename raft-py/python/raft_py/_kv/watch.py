@@ -17,6 +17,7 @@ from raft_py._errors import (
     RETRY_DELAY,
     TRANSIENT_ERRORS,
     BadRequestError,
+    ForkedError,
     NotRunningError,
     OverloadedError,
     RaftTimeoutError,
@@ -34,6 +35,8 @@ if TYPE_CHECKING:
 # With greenlets, a watch alternates between a short native wait and a sleep that lets others run.
 _GREENLET_WAIT = 0.001
 _GREENLET_SLEEP = 0.01
+# After so many seconds, a loop over an async watch lets other tasks run, even if more changes have arrived.
+_TIME_SLICE = 0.01
 
 
 class Change(NamedTuple, Generic[M]):
@@ -211,7 +214,7 @@ async def open_async_watch(
 class AsyncWatch(_Watch[M]):
     """A `Watch` for `async for`."""
 
-    __slots__ = ("_handle", "_is_closed", "_last", "_native", "_pending", "_process")
+    __slots__ = ("_handle", "_is_closed", "_last", "_native", "_pending", "_process", "_slice_end")
 
     def __init__(self, client: Handle, native: _native.AsyncWatcher, model: type[M] | None = None) -> None:
         super().__init__(model)
@@ -219,23 +222,39 @@ class AsyncWatch(_Watch[M]):
         self._last, self._process = native.began, _native.Process()
         # It continues when `next` gives up, so that an outage is measured across calls.
         self._pending: asyncio.Task[Any] | None = None
+        self._slice_end = 0.0
 
     async def next(self, timeout: float | None = None) -> Change[M] | None:
         """As `Watch.next`."""
         until = time.monotonic() + (math.inf if timeout is None else timeout)
-        change = await self._next(timeout)
-        while change is None and (left := until - time.monotonic()) > 0:  # Another task has taken it.
-            change = await self._next(None if timeout is None else left)
+        if not self._ready and time.monotonic() > self._slice_end:
+            await asyncio.sleep(0)
+            self._slice_end = time.monotonic() + _TIME_SLICE
+        change = self._take_received()
+        while change is None:  # Another task may take the change that ends the wait.
+            await self._wait(None if timeout is None else max(until - time.monotonic(), 0))
+            self._slice_end = time.monotonic() + _TIME_SLICE
+            change = self._take_received()
+            if time.monotonic() >= until:
+                break
         return self._convert(change)
 
-    async def _next(self, timeout: float | None) -> Change | None:
+    def _take_received(self) -> Change | None:
         if self._ready:
             return self._ready.popleft()
         if self._is_closed:
             raise NotRunningError("this watch is closed")
+        if not self._process.is_here():
+            raise ForkedError("this watch belongs to the parent process: create another one in this process")
+        if (response := self._handle.native.received_changes(self._native, self._last)) is None:
+            return None
+        self._last = response["revision"]
+        return self._take(response)
+
+    async def _wait(self, timeout: float | None) -> None:
         if (pending := self._pending) is None or pending.get_loop() is not asyncio.get_running_loop():
             self._cancel()
-            call = self._handle.call("next_changes", self._native, self._last)
+            call = self._handle.call("wait_for_changes", self._native, self._last)
             pending = self._pending = asyncio.create_task(call)
             # If nobody calls `next` again, asyncio must not log the final error.
             pending.add_done_callback(lambda done: done.cancelled() or done.exception())
@@ -244,17 +263,9 @@ class AsyncWatch(_Watch[M]):
         except asyncio.CancelledError as error:
             # From Python 3.14 on, the frames of `wait` refer to the task. That cycle would keep a watch open.
             raise error.with_traceback(None) from None
-        if self._is_closed:
-            raise NotRunningError("this watch is closed")
-        if not pending.done():
-            return None
-        if self._pending is pending:
+        if pending.done() and self._pending is pending and not self._is_closed:
             self._pending = None
-            response = pending.result()
-            self._last = response["revision"]
-            return self._take(response)
-        # Another task has taken the changes, perhaps not all.
-        return self._ready.popleft() if self._ready else None
+            pending.result()
 
     def _received_revision(self) -> int:
         return self._last
