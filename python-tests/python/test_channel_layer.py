@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import random
 from pathlib import Path
 from typing import Any
 
@@ -59,6 +60,64 @@ def test_channels_and_groups_get_their_own_messages_in_order(node: RaftNode) -> 
     assert (node.keys(), len(one._subscribers)) == (["channels/message"], 1)
 
 
+@pytest.mark.parametrize("is_late", [False, pytest.param(True, marks=pytest.mark.full)])
+def test_any_process_changes_groups_in_order_with_messages(
+    node: RaftNode, may_watch: asyncio.Event, is_late: bool
+) -> None:
+    async def main(owner: RaftChannelLayer, other: RaftChannelLayer, choices: random.Random) -> None:
+        expected: dict[str, list[int]] = {await owner.new_channel(prefix): [] for prefix in ("a:", "b\n")}
+        members: dict[str, set[str]] = {"room": set(), "room:\né": set()}
+        if not is_late:
+            may_watch.set()
+        for n in range(100):
+            layer, group, channel = map(choices.choice, ([owner, other], list(members), list(expected)))
+            if choices.random() < 0.5:
+                await layer.group_add(group, channel)
+                members[group].add(channel)
+            else:
+                await layer.group_discard(group, channel)
+                members[group].discard(channel)
+            await other.group_send(group, n)
+            for member in members[group]:
+                expected[member].append(n)
+        may_watch.set()
+        for channel, messages in expected.items():
+            await other.send(channel, "last")
+            assert await receive(owner, channel, len(messages) + 1) == [*messages, "last"]
+
+    asyncio.run(main(RaftChannelLayer(node), RaftChannelLayer(node), random.Random(1)))
+
+
+@pytest.mark.full
+def test_a_consumer_leaves_its_group_during_an_outage(tmp_path: Path) -> None:
+    async def main(layer: RaftChannelLayer) -> None:
+        channel = await join(layer)
+        node.stop()
+        await layer.group_discard("group", channel)
+        node.start()
+        await layer.group_send("group", "missed")
+        await layer.send(channel, "last")
+        assert await receive(layer, channel) == ["last"]
+
+    with solo(data_dir=tmp_path) as node, RaftClient([node.address], timeout=TIMEOUT) as client:
+        asyncio.run(main(RaftChannelLayer(client)))
+
+
+@pytest.mark.full
+def test_connections_without_messages_leave_nothing_behind(node: RaftNode) -> None:
+    async def main(layer: RaftChannelLayer) -> None:
+        await layer.send(channel := await layer.new_channel(), "first")
+        await receive(layer, channel)
+        for n in range(5):
+            node["unrelated"] = n
+            await layer.group_add(str(n), channel)
+            await layer.group_discard(str(n), channel)
+        (subscriber,) = layer._subscribers.values()
+        assert (len(subscriber._topics), len(subscriber._deferred)) == (1, 0)
+
+    asyncio.run(main(RaftChannelLayer(node)))
+
+
 @pytest.mark.full
 def test_a_new_member_gets_no_earlier_message(node: RaftNode, may_watch: asyncio.Event) -> None:
     async def main() -> None:
@@ -86,10 +145,14 @@ def test_only_abandoned_channels_are_removed(node: RaftNode, monkeypatch: pytest
                     await layer.receive(channel)
         (subscriber,) = layer._subscribers.values()
         assert (subscriber.channels.keys(), len(subscriber._topics)) == ({busy, resumed}, 3)
+        for channel in (ended, cancelled):
+            await layer.group_add("late", channel)
+        await layer.send(busy, "last")
+        assert await receive(layer, busy) == ["last"]
+        assert subscriber.channels.keys() <= {busy, resumed}
+        assert pubsub.topic_of("group", "late") not in subscriber._topics
         await layer.flush()
-        for channel in (ended, busy):
-            with pytest.raises(RuntimeError, match="not a channel of this event loop"):
-                await layer.group_add("group", channel)
+        assert not layer._subscribers
 
     asyncio.run(main())
 

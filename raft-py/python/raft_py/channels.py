@@ -1,4 +1,4 @@
-"""A channel layer for Django Channels, with the semantics of channels_redis's `RedisPubSubChannelLayer`.
+"""A channel layer for Django Channels, which delivers like channels_redis's `RedisPubSubChannelLayer`.
 
     CONFIG = {"location": "raft://state.node"}
     CHANNEL_LAYERS = {"default": {"BACKEND": "raft_py.channels.RaftChannelLayer", "CONFIG": CONFIG}}
@@ -9,6 +9,7 @@ Messages are pickled, so whoever can write the layer's key can run code in the a
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import os
 import pickle
 from functools import cached_property
@@ -16,12 +17,15 @@ from typing import Any
 
 from raft_py._adapters.cache_entries import pickled
 from raft_py._adapters.connection import Connection, checked_prefix
-from raft_py._adapters.pubsub import Subscriber, topic_of
+from raft_py._adapters.pubsub import Subscriber, membership_message, topic_of
 from raft_py._coroutines import Mode
-from raft_py._errors import ConfigError
+from raft_py._errors import ConfigError, RaftError
 from raft_py._kv import requests
 
 __all__ = ["RaftChannelLayer"]
+
+# Seconds for which a consumer that leaves a group waits for the cluster.
+_DISCARD_TIMEOUT = 1.0
 
 
 class RaftChannelLayer:
@@ -42,16 +46,24 @@ class RaftChannelLayer:
     def _store(self) -> Connection:
         return Connection(self._location, Mode.ASYNC)
 
-    async def _subscribe(self, channel: str, topic: bytes) -> Subscriber:
-        # The watch may lag, so only this revision tells which messages were sent before the subscription.
-        since = (await self._store.send(requests.items(self._key, values=False, limit=1))).revision
+    async def _revisions(self) -> tuple[int, int]:
+        """Returns the revisions of the store and of the last message. The watch may lag, so only they tell
+        which messages were sent before a change of a subscription."""
+        page = await self._store.send(requests.items(self._key, values=False, limit=1))
+        return page.revision, page.items[0].revision if page.items else 0
+
+    async def _open(self, channel: str) -> Subscriber:
+        since, last_message = await self._revisions()
         if (loop := asyncio.get_running_loop()) not in self._subscribers:
             for other in self._subscribers.copy():
                 if other.is_closed():
                     self._subscribers.pop(other, None)
             self._subscribers[loop] = Subscriber(self._store, self._key, since)
-        self._subscribers[loop].subscribe(channel, topic, since)
+        self._subscribers[loop].open(channel, last_message)
         return self._subscribers[loop]
+
+    async def _publish(self, stored: bytes) -> None:
+        await self._store.send(requests.set_(self._key, stored))
 
     def _subscriber_of(self, channel: str) -> Subscriber | None:
         subscriber = self._subscribers.get(asyncio.get_running_loop())
@@ -60,38 +72,45 @@ class RaftChannelLayer:
     async def new_channel(self, prefix: str = "specific.") -> str:
         """Creates a channel in this event loop, and returns its name."""
         channel = f"{prefix}{os.urandom(16).hex()}"
-        subscriber = await self._subscribe(channel, topic_of("channel", channel))
+        subscriber = await self._open(channel)
         if consumer := asyncio.current_task():  # If it fails, it may have no `receive` to cancel.
             consumer.add_done_callback(lambda _: subscriber.remove_when_idle(channel))
         return channel
 
     async def send(self, channel: str, message: Any) -> None:
         """Sends a message to each event loop that has the channel."""
-        await self._store.send(requests.set_(self._key, topic_of("channel", channel) + pickled(message)))
+        await self._publish(topic_of("channel", channel) + pickled(message))
 
     async def receive(self, channel: str) -> Any:
         """Waits for the next message. The first call for a name creates its channel."""
         if (subscriber := self._subscriber_of(channel)) is None:
-            subscriber = await self._subscribe(channel, topic_of("channel", channel))
+            subscriber = await self._open(channel)
         return pickle.loads(await subscriber.receive(channel))
 
     async def group_add(self, group: str, channel: str) -> None:
-        """Adds a channel of this event loop to a group."""
-        if self._subscriber_of(channel) is None:
-            raise RuntimeError(
-                f"cannot add {channel!r} to the group {group!r}, because it is not a channel of this event "
-                "loop: call group_add in the channel's consumer, with self.channel_name"
-            )
-        await self._subscribe(channel, topic_of("group", group))
+        """Adds a channel of any process to a group."""
+        if subscriber := self._subscriber_of(channel):
+            _, last_message = await self._revisions()
+            subscriber.change_subscription(channel, topic_of("group", group), last_message, is_member=True)
+        else:
+            await self._publish(membership_message(channel, group, is_member=True))
 
     async def group_discard(self, group: str, channel: str) -> None:
-        """Removes a channel of this event loop from a group."""
-        if subscriber := self._subscriber_of(channel):
-            subscriber.unsubscribe(channel, topic_of("group", group))
+        """Removes a channel of any process from a group. In the channel's own event loop, this also works
+        during an outage."""
+        if (subscriber := self._subscriber_of(channel)) is None:
+            await self._publish(membership_message(channel, group, is_member=False))
+            return
+        last_message = 0
+        try:
+            with contextlib.suppress(RaftError, asyncio.TimeoutError):
+                _, last_message = await asyncio.wait_for(self._revisions(), _DISCARD_TIMEOUT)
+        finally:
+            subscriber.change_subscription(channel, topic_of("group", group), last_message, is_member=False)
 
     async def group_send(self, group: str, message: Any) -> None:
         """Sends a message to the channels of a group, on all hosts."""
-        await self._store.send(requests.set_(self._key, topic_of("group", group) + pickled(message)))
+        await self._publish(topic_of("group", group) + pickled(message))
 
     async def flush(self) -> None:
         """Removes the channels and groups of this event loop."""

@@ -1,7 +1,8 @@
 """Publish/subscribe for the channel layer.
 
 Each message overwrites one key, which every receiving event loop watches. A loop keeps the groups of its own
-channels in memory, so a connection costs no write, and a crash leaves nothing in the store.
+channels in memory, so a connection costs no write, and a crash leaves nothing in the store. Any other
+loop changes those groups by a message to the channel. Releases before 0.9.0 ignore its topic.
 """
 
 from __future__ import annotations
@@ -9,6 +10,8 @@ from __future__ import annotations
 import asyncio
 import contextvars
 import logging
+import math
+from collections import deque
 
 from raft_py._adapters.connection import Connection, escape
 from raft_py._errors import CompactedError, RaftError
@@ -18,11 +21,17 @@ _LOG = logging.getLogger("raft_py.channels")
 # Seconds for which a channel outlives its consumer. After a `receive` has timed out, another may follow.
 _IDLE_TIMEOUT = 60.0
 _RECONNECT_DELAY = 0.5
+_ADD, _DISCARD = b"add:", b"discard:"
 
 
 def topic_of(kind: str, name: str) -> bytes:
     """Returns the topic of a channel or group, which is the first line of each stored message."""
     return f"{kind}/{escape(str(name))}\n".encode()
+
+
+def membership_message(channel: str, group: str, *, is_member: bool) -> bytes:
+    """Returns the stored message that adds a channel to a group, or removes it."""
+    return (_ADD if is_member else _DISCARD) + topic_of("channel", channel) + topic_of("group", group)
 
 
 class Channel:
@@ -40,21 +49,37 @@ class Subscriber:
 
     def __init__(self, store: Connection, key: str, since: int) -> None:
         self.channels: dict[str, Channel] = {}
-        self._topics: dict[bytes, dict[Channel, int]] = {}
+        self._topics: dict[bytes, set[Channel]] = {}
+        self._revision = since
+        self._deferred: deque[tuple[int, str, bytes, bool]] = deque()
+        """This loop's changes of subscriptions, which wait for the messages up to their revisions."""
         # The task outlives the request that has started it, and must not keep that request's context.
         self.task = contextvars.Context().run(asyncio.ensure_future, self._run(store, key, since))
 
-    def subscribe(self, name: str, topic: bytes, since: int) -> None:
-        """Delivers a topic's messages after a revision to a channel, which is created if necessary."""
-        channel = self.channels.setdefault(name, Channel())
-        channel.topics.add(topic)
-        self._topics.setdefault(topic, {}).setdefault(channel, since)
+    def open(self, name: str, after: int) -> None:
+        """Creates a channel if necessary, which gets its messages after a revision."""
+        self.channels.setdefault(name, Channel())
+        self.change_subscription(name, topic_of("channel", name), after, is_member=True)
 
-    def unsubscribe(self, name: str, topic: bytes) -> None:
-        """Ends a subscription, if it exists."""
-        if (channel := self.channels.get(name)) and topic in channel.topics:
+    def change_subscription(self, name: str, topic: bytes, after: int, *, is_member: bool) -> None:
+        """Begins or ends a subscription once the messages up to revision `after` were delivered. Those may
+        change it, too."""
+        self._deferred.append((after, name, topic, is_member))
+        self._apply_deferred(self._revision)
+
+    def _apply_deferred(self, revision: float) -> None:
+        while self._deferred and self._deferred[0][0] <= revision:
+            _, name, topic, is_member = self._deferred.popleft()
+            if channel := self.channels.get(name):
+                self._set_subscription(channel, topic, is_member)
+
+    def _set_subscription(self, channel: Channel, topic: bytes, is_member: bool) -> None:
+        if is_member:
+            channel.topics.add(topic)
+            self._topics.setdefault(topic, set()).add(channel)
+        elif topic in channel.topics:
             channel.topics.remove(topic)
-            del self._topics[topic][channel]
+            self._topics[topic].remove(channel)
             if not self._topics[topic]:
                 del self._topics[topic]
 
@@ -80,32 +105,37 @@ class Subscriber:
             channel.removal = loop.call_later(_IDLE_TIMEOUT, self._remove, name)
 
     def _remove(self, name: str) -> None:
-        for topic in list(self.channels[name].topics):
-            self.unsubscribe(name, topic)
-        del self.channels[name]
+        channel = self.channels.pop(name)
+        for topic in list(channel.topics):
+            self._set_subscription(channel, topic, False)
 
     async def _run(self, store: Connection, key: str, since: int | None) -> None:
         has_warned = False
         while True:
             try:
                 async with await store.watch_key(key, since) as watch:
-                    since, has_warned = watch.revision, False
+                    since = self._revision = watch.revision
+                    has_warned = False
                     async for change in watch:
-                        since = change.revision
+                        since = self._revision = change.revision
+                        self._apply_deferred(since - 1)
                         if isinstance(change.value, bytes):
-                            self._deliver(change.value, since)
+                            self._deliver(change.value)
             except CompactedError as error:  # noqa: PERF203
                 warn_visibly(_LOG, f"the channel layer may have missed messages: {error}")
                 since = None  # The cluster may also be a new one, with lower revisions.
-                self._topics = {topic: dict.fromkeys(channels, 0) for topic, channels in self._topics.items()}
+                self._apply_deferred(math.inf)
             except RaftError as error:
                 if not has_warned:
                     warn_visibly(_LOG, f"the channel layer cannot receive messages, and retries: {error}")
                 has_warned = True
                 await asyncio.sleep(_RECONNECT_DELAY)
 
-    def _deliver(self, stored: bytes, revision: int) -> None:
+    def _deliver(self, stored: bytes) -> None:
         topic, newline, message = stored.partition(b"\n")
-        for channel, since in self._topics.get(topic + newline, {}).items():
-            if revision > since:
+        if topic.startswith((_ADD, _DISCARD)):
+            for channel in list(self._topics.get(topic.partition(b":")[2] + newline, ())):
+                self._set_subscription(channel, message, topic.startswith(_ADD))
+        else:
+            for channel in self._topics.get(topic + newline, ()):
                 channel.messages.put_nowait(message)
