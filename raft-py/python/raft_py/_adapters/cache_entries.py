@@ -11,6 +11,7 @@ large pickle is compressed into one that decompresses itself when it is loaded, 
 
 from __future__ import annotations
 
+import json
 import math
 import pickle
 import re
@@ -20,7 +21,7 @@ from collections.abc import Callable
 from typing import Any, NamedTuple
 
 from raft_py._adapters.connection import escape
-from raft_py._kv.requests import MAX_TTL, Condition, Key, Operation
+from raft_py._kv.requests import MAX_TTL, Condition, Key, Operation, Request, Transacted, key_value
 
 HASHES = 1 << 16
 NUMBER_SUFFIX = "#number"
@@ -148,6 +149,19 @@ def content_of(stored: object, number: object) -> bytes | int | None:
     if not isinstance(stored, bytes) or not is_live(stored):
         return None
     return stored[DEADLINE_BYTES:] or (number if isinstance(number, int) else None)
+
+
+def reading(key: str) -> Request[Transacted]:
+    """Reads an entry. The only result is its content, as of `content_of`. Each local `get` sends this
+    transaction, so it avoids the CPU time of `transact`."""
+    start = json.dumps(key)[:-1]
+    body = f'{{"then":[{{"get":{{"key":{start}{NUMBER_SUFFIX}"}}}},{{"get":{{"key":{start}"}}}}]}}'
+    return Request("POST", "/api/txn", body, _read_content)
+
+
+def _read_content(response: Any) -> Transacted:
+    number, stored = [it["items"] and key_value(it["items"][0]).value for it in response["results"]]
+    return Transacted(True, [content_of(stored, number)], response["revision"])
 
 
 def with_deadline(stored: bytes, expiry: Expiry) -> bytes:

@@ -14,8 +14,8 @@ import time
 from types import SimpleNamespace
 
 from raft_py import _native
+from raft_py._adapters.cache_connection import CacheConnection
 from raft_py._adapters.cache_entries import LOCK_DEADLINE, Entry, Expiry, deletion, live, pickled
-from raft_py._adapters.connection import Connection
 from raft_py._coroutines import run_blocking
 from raft_py._errors import ConflictError, LeaseNotFoundError
 from raft_py._kv import composite_requests, requests
@@ -28,7 +28,7 @@ class CacheLock:
 
     def __init__(
         self,
-        store: Connection,
+        store: CacheConnection,
         key: str,
         name: str,
         timeout: float | None,

@@ -5,8 +5,9 @@ from __future__ import annotations
 import re
 from itertools import takewhile
 
+from raft_py._adapters.cache_connection import CacheConnection
 from raft_py._adapters.cache_entries import HASHES, escaped_name_of, range_of
-from raft_py._adapters.connection import SHORTENED_LENGTH, Connection, escape, unescape
+from raft_py._adapters.connection import SHORTENED_LENGTH, escape, unescape
 from raft_py._kv import composite_requests
 
 _TOKEN = re.compile(r"(?P<any>\*+|\?)|\[(?P<not>\^?)(?P<set>(?:\\.|[^]\\])+)]|\\?(?P<literal>.)", re.DOTALL)
@@ -18,7 +19,7 @@ def literal(text: str) -> str:
     return re.sub(r"[*?[\\]", r"\\\g<0>", text)
 
 
-async def find(store: Connection, prefix: str, pattern: str) -> dict[str, str | None]:
+async def find(store: CacheConnection, prefix: str, pattern: str) -> dict[str, str | None]:
     """Returns the keys and names of the matching entries, including expired ones. A name that was shortened
     in its key is None, and matches if it begins as the pattern does."""
     tokens = list(_TOKEN.finditer(pattern))

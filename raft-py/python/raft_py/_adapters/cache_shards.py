@@ -13,8 +13,8 @@ from collections.abc import Mapping
 from typing import NamedTuple
 
 from raft_py._adapters import cache_entries
+from raft_py._adapters.cache_connection import CacheConnection
 from raft_py._adapters.cache_entries import DEADLINE_BYTES, HASHES, NUMBER_SUFFIX
-from raft_py._adapters.connection import Connection
 from raft_py._errors import RETRY_DELAY, BadRequestError, TooLargeError
 from raft_py._kv import composite_requests
 from raft_py._kv.requests import Condition, Key, Operation, Page, first_match
@@ -73,7 +73,7 @@ class Shard(NamedTuple):
         counter, keys = Key(self._counter), cache_entries.range_of(self.prefix, self.first, self.last)
         return first_match([([counter.absent, composite_requests.range_is_empty(*keys)], [counter.set(0)])])
 
-    async def make_space(self, store: Connection, size: int) -> None:
+    async def make_space(self, store: CacheConnection, size: int) -> None:
         """Evicts entries so that `size` bytes fit, or waits while another writer evicts."""
         marker = Key(self._eviction_marker)
         begin = first_match(
@@ -85,11 +85,11 @@ class Shard(NamedTuple):
             has_begun = True
         if has_begun:
             await self._evict(store, size)
-        elif other := await store.item(self._eviction_marker, consistency="linearizable"):
+        elif other := await store.item(self._eviction_marker):
             while await store.txn([marker.revision == other.revision], []):
                 await store.sleep(RETRY_DELAY)
 
-    async def _evict(self, store: Connection, size: int) -> None:
+    async def _evict(self, store: CacheConnection, size: int) -> None:
         """Evicts expired entries, and then the least recently written ones, until a quarter of the budget
         would be free after writing `size` bytes."""
         counter, measured = Key(self._counter), Key(f"{self._counter}/measured")
@@ -112,7 +112,7 @@ class Shard(NamedTuple):
         end = Key(self._eviction_marker).delete()
         await store.txn([is_first], [correction, measured.set(True), end], [end])
 
-    async def _list(self, store: Connection, after: str | None) -> tuple[Page, list[int]]:
+    async def _list(self, store: CacheConnection, after: str | None) -> tuple[Page, list[int]]:
         """Returns a page of keys with only their deadlines, and how many bytes each value omits."""
         start, end = cache_entries.range_of(self.prefix, self.first, self.last)
         listing = composite_requests.range_page(start, end, after)
@@ -124,7 +124,7 @@ class Shard(NamedTuple):
         values = (item.value for item in page.items)
         return page, [size - len(it) if isinstance(it, bytes) else 0 for it, size in zip(values, sizes)]
 
-    async def _measure(self, store: Connection) -> list[_Usage]:
+    async def _measure(self, store: CacheConnection) -> list[_Usage]:
         entries: dict[str, _Usage] = {}
         after = None
         while True:
@@ -144,7 +144,7 @@ class Shard(NamedTuple):
                 return list(entries.values())
 
 
-async def make_space_in(store: Connection, sizes: Mapping[Shard, int]) -> None:
+async def make_space_in(store: CacheConnection, sizes: Mapping[Shard, int]) -> None:
     """Makes space for so many bytes in each shard. New shards need no measuring, and share one write."""
     shards = list(sizes)
     if len(shards) > 1:

@@ -40,30 +40,35 @@ class Connection(Calls):
     def __init__(self, location: object, mode: Mode) -> None:
         self._backend, self._mode = _backend_at(location), mode
 
+    @property
+    def backend(self) -> Backend:
+        """The node or client."""
+        return self._backend
+
     async def sleep(self, seconds: float) -> None:
         """Waits."""
         await self._mode.sleep(seconds)
 
-    async def send(self, request: Request[T]) -> T:
+    async def send(self, request: Request[T], timeout: float | None = None) -> T:
         """Sends a request. A read is linearizable, whatever the client's default is."""
         consistency: Consistency | None = "linearizable" if request.method == "GET" else None
-        return await self._backend.send(self._mode, request, None, consistency)
+        return await self._backend.send(self._mode, request, timeout, consistency)
 
     async def watch_key(self, key: str, since: int | None) -> AsyncWatch[Any]:
         """Watches a key, for an async caller."""
         return await open_async_watch(self._backend.handle(), path("", key, since, False), None)
 
-    async def delete_all(self, prefix: str) -> int:
+    async def delete_all(self, prefix: str, timeout: float | None = None) -> int:
         """Deletes the keys with a prefix, however many they are. Returns their number."""
         count = 0
         while True:
             try:
-                return count + await self.delete(prefix=prefix)
+                return count + await self.delete(prefix=prefix, timeout=timeout)
             except TooLargeError:  # noqa: PERF203
-                page = await self.send(requests.items(prefix, values=False, limit=_DELETED_PER_REQUEST))
-                if page.after is None:
-                    return count + await self.delete(prefix=prefix)
-                count += await self.send(composite_requests.delete_range(prefix, page.after))
+                listing = requests.items(prefix, values=False, limit=_DELETED_PER_REQUEST)
+                if (page := await self.send(listing, timeout)).after is None:
+                    return count + await self.delete(prefix=prefix, timeout=timeout)
+                count += await self.send(composite_requests.delete_range(prefix, page.after), timeout)
 
 
 def _backend_at(location: object) -> Backend:

@@ -4,14 +4,15 @@ from __future__ import annotations
 
 import logging
 import weakref
-from typing import Any
+from collections.abc import Awaitable, Callable
+from typing import TypeVar
 
-from raft_py._coroutines import Mode
 from raft_py._errors import OUTAGE_ERRORS, NotRunningError
 from raft_py._kv.backend import Backend
 from raft_py._log import warn_visibly
 from raft_py._platform import now
 
+T = TypeVar("T")
 _LOG = logging.getLogger("raft_py.cache")
 UNAVAILABLE_ERRORS = (*OUTAGE_ERRORS, NotRunningError)
 # In seconds. After a call has failed, the shorter timeout applies for a period, or until a call succeeds.
@@ -20,23 +21,15 @@ _TIMEOUT, _OUTAGE_TIMEOUT, _OUTAGE_PERIOD = 1.0, 0.05, 5.0
 _outages: weakref.WeakKeyDictionary[Backend, float] = weakref.WeakKeyDictionary()
 
 
-class FailFastBackend(Backend):
-    """Makes the calls of a node or client with short timeouts, and logs outages."""
-
-    def __init__(self, backend: Backend) -> None:
-        super().__init__(min(_TIMEOUT, backend.timeout), backend.protocols)
-        self._backend = backend
-
-    async def call(self, mode: Mode, name: str, *arguments: Any) -> Any:
-        """Replaces the last argument, which is the timeout."""
-        is_outage = now() < _outages.get(self._backend, 0.0)
-        timeout = _OUTAGE_TIMEOUT if is_outage else self.timeout
-        try:
-            result = await self._backend.call(mode, name, *arguments[:-1], timeout)
-        except UNAVAILABLE_ERRORS as error:
-            if not is_outage:
-                _outages[self._backend] = now() + _OUTAGE_PERIOD
-                warn_visibly(_LOG, f"the cache is unavailable, so reads miss and writes are dropped: {error}")
-            raise
-        _outages.pop(self._backend, None)
-        return result
+async def fail_fast(backend: Backend, call: Callable[[float], Awaitable[T]]) -> T:
+    """Gives a short timeout to a call of a node or client, and logs outages."""
+    is_outage = now() < _outages.get(backend, 0.0)
+    try:
+        result = await call(_OUTAGE_TIMEOUT if is_outage else min(_TIMEOUT, backend.timeout))
+    except UNAVAILABLE_ERRORS as error:
+        if not is_outage:
+            _outages[backend] = now() + _OUTAGE_PERIOD
+            warn_visibly(_LOG, f"the cache is unavailable, so reads miss and writes are dropped: {error}")
+        raise
+    _outages.pop(backend, None)
+    return result
