@@ -1,5 +1,6 @@
 """Celery with lost claims, outages, malformed messages and distant ETAs."""
 
+import contextlib
 import json
 import math
 import os
@@ -8,13 +9,14 @@ import time
 from pathlib import Path
 from typing import Any
 
+import kombu
 import pytest
 from raft_harness import TIMEOUT, eventually
 from raft_harness.celery_site import Site
 from raft_harness.proxy import ThrottlingProxy
 from raft_harness.python_binding import solo
 from raft_harness.tiers import full
-from raft_py import OutcomeUnknownError, Queue, RaftNode
+from raft_py import OutcomeUnknownError, Queue, RaftNode, TooLargeError
 from raft_py._kv.recipe_io import BlockingIo
 
 QUEUE, DAY = "celery/queues/celery", 86_400
@@ -52,7 +54,7 @@ def test_a_partitioned_worker_stops_starting_tasks_that_it_cannot_acknowledge(
     node: RaftNode, tmp_path: Path
 ) -> None:
     with ThrottlingProxy(node.port, math.inf) as proxy, Site(tmp_path, f"raft://{node.address}") as site:
-        site.worker("w", "--without-heartbeat", CELERY_BROKER_URL=f"raft://127.0.0.1:{proxy.port}")
+        site.worker("w", CELERY_BROKER_URL=f"raft://127.0.0.1:{proxy.port}")
         for n in range(3):
             site.send(str(n), countdown=3 + n)
         site.wait("task_received", "w", 3)
@@ -71,6 +73,29 @@ def test_a_worker_exits_at_sigterm_in_an_outage(tmp_path: Path, pool: str) -> No
         eventually(lambda: "still waiting for the cluster" in worker.output(), "it notices the outage")
         worker.send(signal.SIGTERM)
         assert worker.wait(2 * TIMEOUT) == 0  # With gevent, the timeouts of its consumers add up.
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("options", [(), ("--task-events", "--queues", "new,celery")])
+def test_a_second_worker_drains_a_full_store(tmp_path: Path, options: tuple[str, ...]) -> None:
+    settings = "task_acks_late=True, worker_prefetch_multiplier=1"
+    with solo(max_keys=30) as node, Site(tmp_path, f"raft://{node.address}", settings) as site:
+        site.worker("first")
+        site.send("busy", "never")
+        site.wait("run", "busy")
+        site.send("waiting")
+        with contextlib.suppress(TooLargeError):
+            for n in range(30):
+                node[f"other/{n}"] = None
+        with site.app.connection() as connection, pytest.raises(TooLargeError):
+            kombu.Queue("refused", kombu.Exchange("refused")).declare(channel=connection.default_channel)
+        second = site.start("second", "worker", "-c", "1", "-n", "second", *options)
+        eventually(lambda: site.counts()["waiting"] or not second.running, "it runs the task", 120)
+        assert site.counts() == {"busy": 1, "waiting": 1}
+        if options:
+            node.delete(prefix="other/")
+            site.send("new", queue="new", declare=[])
+            eventually(lambda: node.keys("celery/bindings/new/"), "the new queue is bound", 120)
 
 
 def test_a_revocation_lasts_until_the_task_reappears(node: RaftNode, tmp_path: Path) -> None:

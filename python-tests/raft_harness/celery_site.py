@@ -74,7 +74,7 @@ class Site(contextlib.ExitStack):
 
     def worker(self, name: str, *options: str, **env: str) -> Process:
         """Starts a worker for one task at a time, and waits until it is ready."""
-        process = self.start(name, "worker", "-c", "1", "-n", name, "--without-mingle", *options, **env)
+        process = self.start(name, "worker", "-c", "1", "-n", name, *options, **env)
         self.wait("worker_ready", name)
         return process
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import weakref
 from collections import Counter
 from collections.abc import Callable
-from functools import partial
+from functools import partial, partialmethod
 from typing import Any
 
 from celery import signals
@@ -13,13 +13,14 @@ from celery.concurrency.thread import TaskPool as ThreadPool
 from celery.exceptions import TaskRevokedError
 from celery.worker import state
 from celery.worker.consumer.mingle import Mingle
+from celery.worker.consumer.tasks import Tasks
 from celery.worker.control import Panel
 from kombu.utils.functional import maybe_list
 
 from raft_py._adapters.celery.consumers import MALFORMED_ERRORS
 from raft_py._adapters.celery.delays import store_revocations
 from raft_py._adapters.celery.transport import Channel, RaftTransport
-from raft_py._errors import RaftError
+from raft_py._errors import RaftError, TooLargeError
 from raft_py._log import CELERY_LOG
 
 _pending_releases: Counter[object] = Counter()
@@ -29,9 +30,30 @@ def install_hooks() -> None:
     """Applies to all workers of this process."""
     # A starting worker then learns from the others which tasks are revoked.
     Mingle.compatible_transports = {*Mingle.compatible_transports, RaftTransport.driver_type}
+    Mingle.sync = partialmethod(_mingle, Mingle.sync)
+    Tasks.start = partialmethod(_declare_queues, Tasks.start)
     Panel.data["revoke"] = partial(_revoke, Panel.data["revoke"])
     signals.task_received.connect(_check_claim_at_start)
     signals.celeryd_after_setup.connect(_survive_malformed_tasks)
+
+
+def _mingle(step: Any, original: Callable[..., None], consumer: Any) -> None:
+    """A worker must be able to start and to drain a full store."""
+    try:
+        original(step, consumer)
+    except TooLargeError as error:
+        CELERY_LOG.warning("this worker starts without the revocations of the others, because of: %s", error)
+
+
+def _declare_queues(step: Any, original: Callable[..., None], consumer: Any) -> None:
+    """Nor may a new queue stop it. Other programs get the error, because they may never consume the queue."""
+    if not isinstance(transport := consumer.connection.transport, RaftTransport):
+        return original(step, consumer)
+    transport.defers_bindings = True
+    try:
+        return original(step, consumer)
+    finally:
+        transport.defers_bindings = False
 
 
 def _revoke(original: Callable[..., Any], panel: Any, task_id: Any, *arguments: Any, **options: Any) -> Any:
