@@ -86,7 +86,7 @@ def worker(node: RaftNode, directory: Path, *options: str, ttl: float = TIMEOUT)
     "pool", ["prefork", *(pytest.param(it, marks=pytest.mark.full) for it in ("threads", "solo", "gevent"))]
 )
 def test_a_worker_runs_workflows_and_leaves_only_results(node: RaftNode, tmp_path: Path, pool: str) -> None:
-    with worker(node, tmp_path, "--pool", pool, "--hostname", "w@h", "--without-mingle") as tasks:
+    with worker(node, tmp_path, "--pool", pool, "--hostname", "w@h") as tasks:
         add = tasks.add
         assert (add.s(1, 2) | add.s(3)).delay().get(TIMEOUT) == 6
         assert chord([add.s(n, n) for n in range(4)], tasks.total.s()).delay().get(TIMEOUT) == 12
@@ -168,6 +168,14 @@ def test_the_client_of_a_channel_shows_the_waiting_messages(node: RaftNode) -> N
         assert (client.llen("jobs"), json.loads(client.lindex("jobs", -1))["headers"]) == (2, {"n": 1})
         with pytest.raises(BadRequestError, match="only -1"):
             client.lindex("jobs", 0)
+        for start, end, expected in [
+            (0, -1, [2, 1, 0]),
+            (0, 0, [2]),
+            (-2, 9, [1, 0]),
+            (1, -2, [1]),
+            (2, 1, []),
+        ]:
+            assert [json.loads(it)["headers"]["n"] for it in client.lrange("jobs", start, end)] == expected
 
 
 @pytest.mark.full
