@@ -55,6 +55,26 @@ def test_a_successor_continues_the_schedule_and_fences_its_predecessor(node: Raf
     assert [it.value["total_run_count"] for it in node.items("celery/beat/entries/")] == [2]
 
 
+def test_a_second_schedule_waits_visibly_unless_it_has_a_name(
+    node: RaftNode, caplog: pytest.LogCaptureFixture
+) -> None:
+    def scheduler(task: str, **options: str) -> Any:
+        app = Celery(broker=f"raft://{node.address}", set_as_current=False)
+        app.conf.result_expires = None
+        app.conf.broker_transport_options = {"claim_ttl": TIMEOUT, **options}
+        app.conf.beat_schedule = {task: {"task": task, "schedule": 3600}}
+        return closing(RaftScheduler(app))
+
+    with scheduler("a") as first, scheduler("b") as waiting, scheduler("c", beat_name="entries") as named:
+        waiting.max_interval = 0.01
+        eventually(named.tick, "the named beat has its lock")
+        eventually(first.tick, "the first beat has its lock")
+        for _ in range(2):
+            eventually(lambda: waiting.tick() == 0, "the second beat has waited")
+    assert caplog.text.count("another one holds the lock celery/beat/lock.") == 1
+    assert node.keys() == ["celery/beat/entries/a", "celery/beat/schedules/entries/entries/c"]
+
+
 @pytest.mark.full
 def test_another_broker_is_refused() -> None:
     with pytest.raises(ConfigError, match="needs a raft:// URL"):

@@ -20,6 +20,8 @@ from raft_py._recipes.recipe_algorithms import retry_during_outage
 from raft_py.recipes import Lock
 
 _RETRY_INTERVAL = 1.0
+# Seconds after which a beat logs that it waits for the lock.
+_SILENT_WAIT = 3.0
 _ENTRIES_PER_REQUEST = 256
 
 
@@ -28,13 +30,16 @@ class RaftScheduler(Scheduler):
     there before it sends the task, so no other beat repeats it."""
 
     _lock: Lock | None = None
+    _has_logged_wait = False
 
     def setup_schedule(self) -> None:
         if not isinstance(transport := self.connection.transport, RaftTransport):
             raise ConfigError(f"the broker is {self.connection.as_uri()}: RaftScheduler needs a raft:// URL")
         self._keys = Namespace(transport.url, self.connection.transport_options)
         ttl = self.connection.transport_options.get("claim_ttl", Channel.claim_ttl)
-        self._lock = Lock(self._keys.store, self._keys.key("beat", "lock"), ttl)
+        name = self.connection.transport_options.get("beat_name")
+        self._path = ("beat", "schedules", str(name)) if name else ("beat",)
+        self._lock = Lock(self._keys.store, self._keys.key(*self._path, "lock"), ttl)
         self.merge_inplace(self.app.conf.beat_schedule)
         self.install_default_entries(self.schedule)
 
@@ -42,7 +47,7 @@ class RaftScheduler(Scheduler):
         assert self._lock is not None
         try:
             if not self._lock.is_held:
-                if not self._lock.acquire(self.max_interval):
+                if not self._acquire(self._lock):
                     return 0
                 self._guard = self._lock.guard
                 self._load_last_runs()
@@ -53,8 +58,20 @@ class RaftScheduler(Scheduler):
             self._lock.release()
             return _RETRY_INTERVAL
 
+    def _acquire(self, lock: Lock) -> bool:
+        timeout = self.max_interval if self._has_logged_wait else min(self.max_interval, _SILENT_WAIT)
+        is_held = lock.acquire(timeout)
+        if not is_held and not self._has_logged_wait:  # By default, beat shows only warnings.
+            CELERY_LOG.warning(
+                "this beat sends no tasks while another one holds the lock %s. If it has a different "
+                "schedule, give it its own beat_name in broker_transport_options",
+                self._keys.key(*self._path, "lock"),
+            )
+        self._has_logged_wait = not is_held
+        return is_held
+
     def _key(self, name: str) -> str:
-        return self._keys.key("beat", "entries", str(name))
+        return self._keys.key(*self._path, "entries", str(name))
 
     def _load_last_runs(self) -> None:
         """Also starts the first period of new entries, and deletes those that have left the schedule."""
