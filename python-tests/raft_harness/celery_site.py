@@ -72,6 +72,13 @@ class Site(contextlib.ExitStack):
     def start(self, name: str, *command: str, **env: str) -> Process:
         return self.enter_context(celery(self.directory, *command, PROGRAM=name, **env))
 
+    def run_script(self, script: str, name: str, **env: str) -> Process:
+        """Starts a script that can import `tasks`, with the name as its argument."""
+        log = self.directory / f"script-{name}.log"
+        process = Process([sys.executable, "-c", script, name], log, self.directory, environment() | env)
+        self.callback(kill_group, process)
+        return process
+
     def worker(self, name: str, *options: str, **env: str) -> Process:
         """Starts a worker for one task at a time, and waits until it is ready."""
         process = self.start(name, "worker", "-c", "1", "-n", name, *options, **env)
