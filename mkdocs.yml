@@ -56,6 +56,7 @@ nav:
       - guides/queues.md
       - guides/sessions-and-rate-limits.md
       - guides/celery.md
+      - guides/containers.md
       - guides/inspection.md
       - guides/dashboard.md
       - guides/playground.md

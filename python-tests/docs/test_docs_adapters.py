@@ -1,7 +1,8 @@
-"""Runs the adapters with the frameworks: their methods, and the settings in the README and the manual."""
+"""Runs the adapters with the frameworks: their methods, and the settings in the README and a guide."""
 
 import http.cookiejar
 import json
+import shlex
 import subprocess
 import sys
 import urllib.error
@@ -12,10 +13,10 @@ from pathlib import Path
 import pytest
 from raft_harness import Process, eventually
 from raft_harness.doc_runner import FILE, blocks
-from raft_harness.ports import free_ports
+from raft_harness.ports import free_ports, is_free
 from raft_harness.process import REPOSITORY
 from raft_harness.python_binding import command, environment
-from raft_harness.web_servers import kill_group
+from raft_harness.web_servers import fetch, kill_group
 
 BLOCKS = blocks(REPOSITORY / "docs/guides/sessions-and-rate-limits.md")
 
@@ -277,47 +278,6 @@ def test_blocking_and_async_calls(program: str, packages: Path) -> None:
     subprocess.run(command(program), env=env, check=True, timeout=300)
 
 
-PACKAGED = """
-import asyncio, celery, raft_wsgi, state
-from asgiref.testing import ApplicationCommunicator
-from channels.generic.websocket import AsyncWebsocketConsumer
-from channels.layers import get_channel_layer
-from django.core.cache import cache
-from raft_py.django import SessionStore
-
-class Consumer(AsyncWebsocketConsumer):
-    groups = ["news"]
-
-    async def notify(self, event):
-        await self.send(event["text"])
-
-async def main():
-    browser = ApplicationCommunicator(Consumer.as_asgi(), {"type": "websocket"})
-    await browser.send_input({"type": "websocket.connect"})
-    await browser.receive_output(60)
-    await get_channel_layer().group_send("news", {"type": "notify", "text": "hello"})
-    assert (await browser.receive_output(60))["text"] == "hello"
-
-asyncio.run(main())
-cache.set("key", 1)
-SessionStore().create()
-app = celery.Celery()
-app.config_from_object("django.conf:settings", namespace="CELERY")
-app.send_task("task")
-assert {key.split("/")[0] for key in state.node.keys()} == {"cache", "celery", "channels", "django-cache"}
-"""
-
-
-def test_two_modules_move_a_packaged_application(packages: Path, tmp_path: Path) -> None:
-    run = partial(subprocess.run, cwd=tmp_path, check=True, timeout=300)
-    env, (port,) = {"PYTHONPATH": str(packages), "HOME": str(tmp_path)}, free_ports(1)
-    run([sys.executable, "-m", "django", "startproject", "mysite", "."], env=env)
-    for block in [*BLOCKS, *blocks(REPOSITORY / "docs/migration/redis.md")]:
-        if name := FILE.match(block.text):
-            (tmp_path / name[1]).write_text(block.text.replace("7300", str(port)))
-    run([sys.executable, "-c", PACKAGED], env={**env, "DJANGO_SETTINGS_MODULE": "raft_settings"})
-
-
 CELERY_APPLICATION = """
 from celery import Celery
 from django.core.cache import cache
@@ -360,3 +320,47 @@ def test_the_settings_of_the_readme_replace_redis(packages: Path, tmp_path: Path
     finally:
         kill_group(worker)
         print(worker.output())
+
+
+CLEARING_TESTS = """
+from django.core.cache import cache
+from django.test import SimpleTestCase
+
+class First(SimpleTestCase):
+    def test_clear(self):
+        cache.clear()
+
+class Second(First):
+    pass
+"""
+
+
+def test_the_readme_shows_a_session_that_tests_leave_alone(packages: Path, tmp_path: Path) -> None:
+    (temporary := tmp_path / "tmp").mkdir()
+    env = {"PYTHONPATH": str(packages), "HOME": str(tmp_path), "TMPDIR": str(temporary)}
+    run, port = partial(subprocess.run, cwd=tmp_path, env=env, check=True, timeout=300), free_ports(1)[0]
+    run([sys.executable, "-m", "django", "startproject", "mysite", "."])
+    state, settings, command, *_ = blocks(REPOSITORY / "README.md")
+    page = blocks(REPOSITORY / "docs/libraries/web-applications.md")
+    (isolation,) = [block.text for block in page if block.title == "Tests" and block.is_program]
+    (tmp_path / "state.py").write_text(isolation + state.text.replace("7300", str(port)))
+    (tmp_path / "tests.py").write_text(CLEARING_TESTS)
+    with (tmp_path / "mysite/settings.py").open("a") as file:
+        file.write(settings.text)
+    arguments = [sys.executable, *shlex.split(command.text)[1:]]
+    shell = Process(arguments, tmp_path / "log", tmp_path, env, stdin=subprocess.PIPE)
+
+    def has_session() -> bool:
+        return not is_free(port) and "django.contrib.sessions" in str(fetch(port, "/api/keys"))
+
+    try:
+        eventually(has_session, "the node has the session", 120, 0.2)
+        for options in ([], ["--parallel", "2"]):
+            run([sys.executable, "manage.py", "test", "tests", *options])
+            assert has_session()
+            assert list(temporary.iterdir()) == []
+        shell.child.communicate(b"\n", timeout=120)
+        assert shell.wait() == 0
+    finally:
+        shell.kill()
+        print(shell.output())

@@ -19,10 +19,10 @@ REASON = unavailable_reason()
 
 
 @pytest.mark.skipif(REASON is not None, reason=str(REASON))
-def test_the_first_screen(tmp_path: Path) -> None:
+def test_the_run_command(tmp_path: Path) -> None:
     """The commands that a new user pastes: a cluster with its dashboard, and a first write."""
     require_tools("curl")
-    session = sessions(README)[0]
+    session = sessions(README)[1]
     session.parts.append(("!", "curl localhost:8080 | grep '<title>Raft cluster</title>'"))
     check(session, tmp_path)
 
@@ -30,13 +30,14 @@ def test_the_first_screen(tmp_path: Path) -> None:
 @pytest.mark.skipif(REASON is not None, reason=str(REASON))
 def test_two_of_three_replicas_continue(tmp_path: Path) -> None:
     require_tools("curl")
-    _, session = sessions(README)
+    session, _ = sessions(README)
     check(session, tmp_path)
 
 
 def test_it_begins_with_the_settings_and_the_commands_to_run_and_test() -> None:
     first_screen = README.read_text().splitlines()[:35]
-    assert "cargo run --release -- cluster" in first_screen
+    assert any("`cargo run --release -- cluster`" in line for line in first_screen)
+    assert any(line.startswith("python manage.py shell") for line in first_screen)
     assert 'SESSION_ENGINE = "raft_py.django"' in first_screen
     assert any("`./test`" in line for line in first_screen)
     assert os.access(REPOSITORY / "test", os.X_OK)

@@ -27,6 +27,7 @@ ADDRESSES = {"a": "10.0.0.1", "b": "10.0.0.2", "c": "10.0.0.3"}
 LIMIT = 20
 QUEUE = "celery/queues/celery"
 SESSION_SECONDS = 75
+RECYCLE_WORKERS = "--max-requests 100 --max-requests-jitter 20"
 CLEARING_TEST = """
 from django.core.cache import caches
 from django.test import SimpleTestCase
@@ -238,7 +239,7 @@ def test_the_application_survives_the_loss_of_a_host(computers: dict[str, Comput
     own.run(certs)
     for name, host in hosts.items():
         copy_project(own, host, name)
-        host.start(web.replace("NODE=a", f"NODE={name}"))
+        host.start(f"{web} {RECYCLE_WORKERS}".replace("NODE=a", f"NODE={name}"))
         if name == "a":
             eventually(lambda: "raft_py: a has no leader" in hosts["a"].log(), "a says that it waits")
     own.follow(check)

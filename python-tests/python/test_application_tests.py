@@ -68,6 +68,35 @@ def test_the_settings_of_a_deployment_are_replaced(tmp_path: Path) -> None:
     assert list(tmp_path.iterdir()) == []
 
 
+PARALLEL = """
+import multiprocessing, sys
+from raft_py import RaftNode, testing
+
+def test(_):
+    testing.isolate_nodes()
+    return RaftNode("dev", 7300, single=True, workers=True, request_timeout=60).start().increment("n")
+
+if __name__ == "__main__":
+    multiprocessing.set_start_method(sys.argv[1])
+    pool = multiprocessing.Pool(2, maxtasksperchild=1)
+    print(pool.map(test, range(2), 1))
+    pool.close()
+    pool.join()
+"""
+
+
+@pytest.mark.parametrize(
+    "method", ["fork", *(pytest.param(it, marks=pytest.mark.full) for it in ("forkserver", "spawn"))]
+)
+def test_parallel_tests_leave_no_files(tmp_path: Path, method: str) -> None:
+    (temporary := tmp_path / "tmp").mkdir()
+    (tmp_path / "runner.py").write_text(PARALLEL)
+    env = {**clean_environment(), "TMPDIR": str(temporary)}
+    output = subprocess.check_output([sys.executable, "runner.py", method], cwd=tmp_path, env=env, text=True)
+    assert output == "[1, 1]\n"
+    assert list(temporary.glob("raft-*")) == []
+
+
 @pytest.mark.full
 def test_a_missing_directory_is_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("RAFT_TEST_DIRECTORY", str(tmp_path / "gone"))

@@ -240,8 +240,10 @@ def test_a_wrong_configuration_is_refused(host: Host) -> None:
     with pytest.raises(ConfigError, match="ephemeral"):
         solo(workers=True)
     node = host.node(workers=True)[0].start()
-    with pytest.raises(DataDirectoryError, match="in use"):
+    # As in a container that shares the volume, the node's port is closed for this one.
+    with pytest.raises(DataDirectoryError, match=r"in use.*Containers cannot share a node") as refused:
         solo(workers=True, data_dir=node.data_dir).start(timeout=0.2)
+    assert "a directory of its own" not in str(refused.value)
     with pytest.raises(ListenError):
         host.node(workers=True, data_dir=host.directory / "other")[0].start()
 

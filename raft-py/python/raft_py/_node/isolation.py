@@ -41,6 +41,7 @@ def isolate_nodes() -> None:
             shutil.rmtree(directory, ignore_errors=True)
 
     _interpreter_exit.after_nodes_stop.append(remove)
+    _interpreter_exit.register_process(process)
 
 
 @contextlib.contextmanager

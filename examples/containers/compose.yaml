@@ -1,0 +1,45 @@
+# A Django and Celery application without Redis: see docs/guides/containers.md.
+x-container: &container
+  build: .
+  read_only: true
+  tmpfs: [/tmp]
+  restart: unless-stopped
+
+x-application: &application
+  <<: *container
+  environment:
+    RAFT_ENDPOINTS: raft:12000
+    SECRET_KEY: only-for-this-example
+  volumes: ["database:/database"]
+  depends_on:
+    migrate: { condition: service_completed_successfully }
+
+services:
+  raft:
+    <<: *container
+    command: raft-server raft 12000 --single --host 0.0.0.0 --advertise raft:12000 --insecure --data-dir /raft
+    environment: { RAFT_MAX_STORE_MIB: 256, RAFT_MAX_KEYS: 500000 }
+    volumes: ["raft:/raft"]
+    healthcheck:
+      test: [CMD, raft-server, client, probe, ready, --endpoints, "127.0.0.1:12000"]
+      interval: 10s
+  migrate:
+    <<: *application
+    command: python manage.py migrate
+    restart: "no"
+    depends_on:
+      raft: { condition: service_healthy }
+  web:
+    <<: *application
+    command: gunicorn mysite.wsgi --bind 0.0.0.0:8000 --workers 2
+    ports: ["127.0.0.1:8000:8000"]
+  worker:
+    <<: *application
+    command: celery --app mysite worker --concurrency 2
+  beat:
+    <<: *application
+    command: celery --app mysite beat --scheduler raft_py.celery:RaftScheduler
+
+volumes:
+  database:
+  raft:

@@ -1,0 +1,6 @@
+"""Django's command line. The image sets DJANGO_SETTINGS_MODULE."""
+
+from django.core.management import execute_from_command_line
+
+if __name__ == "__main__":
+    execute_from_command_line()

@@ -1,0 +1,198 @@
+"""Pastes the settings of docs/migration/redis.md into projects that were configured for Redis."""
+
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+from raft_harness import Process
+from raft_harness.doc_runner import FILE, blocks
+from raft_harness.ports import free_ports
+from raft_harness.process import REPOSITORY
+from raft_harness.web_servers import kill_group
+
+PAGE = REPOSITORY / "docs/migration/redis.md"
+FILES = {
+    name[1]: block.text
+    for page in (REPOSITORY / "docs/getting-started/three-hosts.md", PAGE)
+    for block in blocks(page)
+    if (name := FILE.match(block.text)) and name[1] in ("state.py", "raft_settings.py", "raft_wsgi.py")
+}
+REDIS_SETTINGS = """
+REDIS = "redis://redis:6379/0"
+CELERY_BROKER_URL = CELERY_RESULT_BACKEND = REDIS
+CACHES = {
+    "default": {"BACKEND": "django_redis.cache.RedisCache", "LOCATION": REDIS, "OPTIONS": {"PASSWORD": ""}},
+    "pages": {"BACKEND": "django.core.cache.backends.redis.RedisCache", "LOCATION": REDIS, "TIMEOUT": None},
+    "avatars": {"BACKEND": "django.core.cache.backends.locmem.LocMemCache"},
+}
+SESSION_ENGINE = "django.contrib.sessions.backends.cache"
+CHANNEL_LAYERS = {"default": {"BACKEND": "channels_redis.core.RedisChannelLayer", "CONFIG": {"hosts": []}}}
+"""
+CELERY_APPLICATION = """
+from celery import Celery
+
+app = Celery("mysite")
+app.config_from_object("django.conf:settings", namespace="CELERY")
+
+@app.task
+def add(a, b):
+    return a + b
+"""
+
+pytestmark = [pytest.mark.full, pytest.mark.deadline(400)]
+
+
+class Project:
+    """A Django project with the tutorial's state.py, and the page's modules."""
+
+    def __init__(self, directory: Path) -> None:
+        self.directory, port = directory, free_ports(1)[0]
+        venv = [REPOSITORY / ".ci/venv", "target/frameworks", "python-tests/frameworks.txt"]
+        subprocess.run(venv, check=True)
+        packages = next(REPOSITORY.glob("target/frameworks/lib/*/site-packages"))
+        self.env = {"PYTHONPATH": f"{packages}:{directory}", "HOME": str(directory), "NODE": "dev"}
+        self.python("-m", "django", "startproject", "mysite", ".")
+        self.env["DJANGO_SETTINGS_MODULE"] = "raft_settings"
+        self.append("mysite/settings.py", REDIS_SETTINGS)
+        self.append("mysite/celery.py", CELERY_APPLICATION)
+        for name, text in FILES.items():
+            self.append(name, text.replace("7300", str(port)))
+
+    def append(self, name: str, text: str) -> None:
+        with (self.directory / name).open("a") as file:
+            file.write(text)
+
+    def python(self, *arguments: str) -> None:
+        subprocess.run([sys.executable, *arguments], cwd=self.directory, env=self.env, check=True)
+
+
+@pytest.fixture
+def project(tmp_path: Path) -> Project:
+    return Project(tmp_path)
+
+
+USE_EVERYTHING = """
+import asyncio, raft_wsgi, state
+from asgiref.testing import ApplicationCommunicator
+from channels.generic.websocket import AsyncWebsocketConsumer
+from channels.layers import get_channel_layer
+from django.contrib.sessions.middleware import SessionMiddleware
+from django.core.cache import caches
+from mysite.celery import add, app
+
+class Consumer(AsyncWebsocketConsumer):
+    groups = ["news"]
+
+    async def notify(self, event):
+        await self.send(event["text"])
+
+async def main():
+    browser = ApplicationCommunicator(Consumer.as_asgi(), {"type": "websocket"})
+    await browser.send_input({"type": "websocket.connect"})
+    await browser.receive_output(60)
+    await get_channel_layer().group_send("news", {"type": "notify", "text": "hello"})
+    assert (await browser.receive_output(60))["text"] == "hello"
+
+asyncio.run(main())
+for name in ("default", "pages", "avatars"):
+    caches[name].set("key", name)
+SessionMiddleware(print).SessionStore().create()
+add.delay(1, 2)
+assert app.conf.result_backend == "raft://state.node"
+assert {key.split("/")[0] for key in state.node.keys()} == {"cache", "celery", "channels", "django-cache"}
+assert {key.split("/")[1] for key in state.node.keys("cache/")} == {"default", "pages"}
+assert caches["pages"].default_timeout is None
+"""
+
+
+def test_two_modules_move_a_packaged_application(project: Project) -> None:
+    project.python("-c", USE_EVERYTHING)
+
+
+def test_local_settings_move_a_package_that_reads_a_setting_during_its_import(project: Project) -> None:
+    project.append("mysite/__init__.py", "from django.conf import settings\nsettings.CELERY_BROKER_URL\n")
+    project.append("mysite/settings.py", "from .local_settings import *\n")
+    project.append("mysite/local_settings.py", FILES["raft_settings.py"])
+    project.env["DJANGO_SETTINGS_MODULE"] = "mysite.settings"
+    project.python("-c", USE_EVERYTHING)
+
+
+@pytest.mark.parametrize("engine", ["db", "cached_db", "cache"])
+def test_settings_that_did_not_name_redis_stay(project: Project, engine: str) -> None:
+    kept = {
+        "SESSION_ENGINE": f"django.contrib.sessions.backends.{engine}",
+        "SESSION_CACHE_ALIAS": "avatars",
+        "CELERY_BROKER_URL": "amqp://rabbitmq",
+        "CELERY_RESULT_BACKEND": "django-db",
+        "CHANNEL_LAYERS": {"default": {"BACKEND": "channels.layers.InMemoryChannelLayer"}},
+    }
+    project.append("mysite/settings.py", f"globals().update({kept})")
+    project.python("-c", f"import raft_settings; assert {kept}.items() <= vars(raft_settings).items()")
+
+
+FILL = """
+import os, sqlite3, sys, flask, flask_caching, flask_session, raft_py.flask, raft_wsgi, state
+from django.contrib.auth.models import User
+from django.core.cache import caches
+from django.test import Client
+from mysite.celery import add
+
+URL, (quota, max_keys, caching, cachelib, session) = "raft://state.node", sys.argv[1:]
+app, config = flask.Flask("app"), {"URL": URL, "raft_py": raft_py}
+exec(f"{caching}\\n{session}", config)
+app.config.from_mapping(config)
+flask_session.Session(app)
+app.get("/<name>")(lambda name: flask.session.setdefault("user", name))
+filled = [caches["default"], caches["pages"], flask_caching.Cache(app).cache, eval(cachelib)]
+
+def log_in(name):
+    django_browser, flask_browser = Client(), app.test_client()
+    django_browser.force_login(User.objects.create(username=name, is_staff=True))
+    flask_browser.get(f"/{name}")
+    return lambda: (django_browser.get("/admin/").status_code, flask_browser.get("/x").text) == (200, name)
+
+ann_is_logged_in = log_in("ann")
+value = os.urandom(300_000)
+for n in range(10 * int(quota) // len(value) + 1):
+    cache = filled[n % len(filled)]
+    cache.set(f"key{n}", value, 3600)
+    assert cache.has_key(f"key{n}") if hasattr(cache, "has_key") else cache.has(f"key{n}")
+assert ann_is_logged_in() and log_in("bob")()
+for first in range(0, int(max_keys), 500):
+    assert filled[first // 500 % 2].set_many({str(n): "" for n in range(first, first + 500)}, 3600) == []
+assert ann_is_logged_in() and log_in("eve")()
+assert add.delay(1, 2).get(timeout=120) == 3
+assert list(sqlite3.connect("db.sqlite3").execute("SELECT status FROM celery_taskmeta")) == [("SUCCESS",)]
+"""
+
+
+def settings_in_row(use: str) -> str:
+    """The code in the second cell of a row of the page's first table."""
+    (cell,) = re.findall(rf"(?m)^\| {re.escape(use)} \| (.*) \|$", PAGE.read_text())
+    return "\n".join(re.findall(r"`(.*?)`", cell))
+
+
+@pytest.mark.deadline(1800)
+@pytest.mark.parametrize("divisor", [16, pytest.param(1, marks=pytest.mark.long)])
+def test_logins_and_tasks_work_after_caching_ten_times_the_quota(project: Project, divisor: int) -> None:
+    def scaled(text: str) -> str:
+        """Divides the store's quotas and the caches' limits alike."""
+        return re.sub(r"\d+ << 20|(?<=max_store_mib=)\d+|(?<=max_keys=)\w+", rf"(\g<0>) // {divisor}", text)
+
+    for path in (project.directory / name for name in FILES):
+        path.write_text(scaled(path.read_text()))
+    results = 'CELERY_RESULT_BACKEND = "db+sqlite:///db.sqlite3"\nALLOWED_HOSTS = ["testserver"]\n'
+    project.append("mysite/settings.py", results)
+    project.python("manage.py", "migrate")
+    ((mib, keys),) = re.findall(r"max_store_mib=(\d+), max_keys=(\w+)", FILES["state.py"])
+    quotas = [str(quota // divisor) for quota in (int(mib) << 20, int(keys))]
+    rows = map(settings_in_row, ["Flask-Caching", "cachelib's `RedisCache`", "Flask-Session"])
+    arguments = [sys.executable, "-m", "celery", "--app", "mysite", "worker", "--concurrency", "1"]
+    worker = Process(arguments, project.directory / "log", project.directory, project.env)
+    try:
+        project.python("-c", FILL, *quotas, *map(scaled, rows))
+    finally:
+        kill_group(worker)
+        print(worker.output())
