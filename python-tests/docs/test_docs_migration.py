@@ -169,9 +169,9 @@ assert list(sqlite3.connect("db.sqlite3").execute("SELECT status FROM celery_tas
 
 
 def settings_in_row(use: str) -> str:
-    """The code in the second cell of a row of the page's first table."""
+    """The code in the first sentence of a replacement in the page's table."""
     (cell,) = re.findall(rf"(?m)^\| {re.escape(use)} \| (.*) \|$", PAGE.read_text())
-    return "\n".join(re.findall(r"`(.*?)`", cell))
+    return "\n".join(re.findall(r"`(.*?)`", cell.partition(". ")[0]))
 
 
 @pytest.mark.deadline(1800)

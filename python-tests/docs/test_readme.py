@@ -15,6 +15,7 @@ from raft_harness.namespaces import unavailable_reason
 from raft_harness.process import REPOSITORY
 
 README = REPOSITORY / "README.md"
+SESSIONS = {session.title: session for session in sessions(README)}
 REASON = unavailable_reason()
 
 
@@ -22,7 +23,7 @@ REASON = unavailable_reason()
 def test_the_run_command(tmp_path: Path) -> None:
     """The commands that a new user pastes: a cluster with its dashboard, and a first write."""
     require_tools("curl")
-    session = sessions(README)[1]
+    session = SESSIONS["Clients, dashboard and playground"]
     session.parts.append(("!", "curl localhost:8080 | grep '<title>Raft cluster</title>'"))
     check(session, tmp_path)
 
@@ -30,8 +31,7 @@ def test_the_run_command(tmp_path: Path) -> None:
 @pytest.mark.skipif(REASON is not None, reason=str(REASON))
 def test_two_of_three_replicas_continue(tmp_path: Path) -> None:
     require_tools("curl")
-    session, _ = sessions(README)
-    check(session, tmp_path)
+    check(SESSIONS["Replicate an object, and kill a process"], tmp_path)
 
 
 def test_it_begins_with_the_settings_and_the_commands_to_run_and_test() -> None:

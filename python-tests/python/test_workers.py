@@ -240,10 +240,17 @@ def test_a_wrong_configuration_is_refused(host: Host) -> None:
     with pytest.raises(ConfigError, match="ephemeral"):
         solo(workers=True)
     node = host.node(workers=True)[0].start()
-    # As in a container that shares the volume, the node's port is closed for this one.
-    with pytest.raises(DataDirectoryError, match=r"in use.*Containers cannot share a node") as refused:
+    with pytest.raises(DataDirectoryError, match="in use by this very process"):
         solo(workers=True, data_dir=node.data_dir).start(timeout=0.2)
-    assert "a directory of its own" not in str(refused.value)
+    # As in a container that shares the volume, nothing listens on this process's port.
+    done = run(f"""
+        try:
+            solo(workers=True, data_dir={str(node.data_dir)!r}).start(timeout=0.2)
+        except DataDirectoryError as error:
+            print(error)
+    """)
+    assert "Containers cannot share a node" in done.stdout
+    assert "a directory of its own" not in done.stdout
     with pytest.raises(ListenError):
         host.node(workers=True, data_dir=host.directory / "other")[0].start()
 
