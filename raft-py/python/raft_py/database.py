@@ -51,6 +51,9 @@ _PRAGMAS = (
 )
 # These change the file, so they are ignored on read-only connections.
 _FILE_PRAGMAS = ("auto_vacuum", "page_size", "user_version", "application_id")
+# These keep an operator's sort out of the memory, whatever `configure` sets. They come before it, because a
+# change of `temp_store` drops its temporary views.
+_INSPECTION_PRAGMAS = {"temp_store": "FILE", "cache_size": "-2000", "threads": "0"}
 
 
 def _hash(tables: str) -> str:
@@ -136,7 +139,7 @@ class Database(OnDisk):
                 f"{_ADVICE}",
                 is_visible=True,
             )
-        self.db._readers = ReaderPool(functools.partial(self._raft_connect_reader, file))
+        self.db._readers = ReaderPool(functools.partial(self._raft_connect_reader, file), folder.absolute())
         mark: str | None = writer.get(NodeRow.MARK)
         return mark
 
@@ -213,11 +216,13 @@ class Database(OnDisk):
             raise
         return connection
 
-    def _raft_connect_reader(self, file: Path) -> sqlite3.Connection:
-        connection = connect_read_only(file)
+    def _raft_connect_reader(self, file: Path, is_for_inspection: bool = False) -> sqlite3.Connection:
+        connection, fixed = connect_read_only(file), _INSPECTION_PRAGMAS if is_for_inspection else {}
         try:
             connection.execute("PRAGMA foreign_keys = ON").close()  # A read of the pragma must not mislead.
-            self._raft_configure(connection, ignored=_FILE_PRAGMAS)
+            for pragma, value in fixed.items():
+                connection.execute(f"PRAGMA {pragma} = {value}").close()
+            self._raft_configure(connection, ignored=(*_FILE_PRAGMAS, *fixed))
         except BaseException:
             connection.close()
             raise

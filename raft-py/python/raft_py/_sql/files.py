@@ -45,6 +45,13 @@ class _TemporaryDirectory:
             self._candidates.remove(directory)
             self._choose()
 
+    def current(self) -> str:
+        """Returns the directory in use, or "" for SQLite's default."""
+        with contextlib.closing(sqlite3.connect(":memory:")) as connection:
+            connection.text_factory = os.fsdecode
+            (chosen,) = connection.execute("PRAGMA temp_store_directory").fetchone() or ("",)
+        return chosen or os.environ.get("SQLITE_TMPDIR", "")
+
     def _choose(self) -> None:
         wanted = str(self._candidates[-1]) if self._candidates and "SQLITE_TMPDIR" not in os.environ else ""
         if wanted == self._chosen:

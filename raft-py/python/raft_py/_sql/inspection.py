@@ -3,22 +3,27 @@
 from __future__ import annotations
 
 import contextlib
+import shutil
 import sqlite3
 import sys
 import threading
+import time
 from collections.abc import Iterator, Sequence
 from itertools import islice
+from pathlib import Path
 
 from raft_py._errors import BadRequestError
 from raft_py._log import escape_controls
 from raft_py._objects.inspection import PAGE_ROWS, Page, shorten
+from raft_py._sql.files import temporary_directory
 from raft_py._sql.readers import Reader, ReaderPool
 from raft_py._sql.rules import NODE_TABLE
 
 # The characters of a cell, and of all cells of a row.
 _CELL_LENGTH, _ROW_LENGTH = 1000, 20_000
 _MAX_VALUE_BYTES = 64 << 20
-_INTERRUPT_INTERVAL = 0.05
+# Seconds between two checks of a running statement. A sort writes a few MB meanwhile.
+_CHECK_INTERVAL = 0.01
 _LIST_TABLES = (
     "SELECT name, type FROM sqlite_master WHERE type IN ('table', 'view') "
     f"AND name != '{NODE_TABLE}' AND name NOT GLOB 'sqlite_*' ORDER BY name"
@@ -33,10 +38,10 @@ def read_rows(
         raise BadRequestError("a Database takes either the name of one table, or an SQL statement")
     if path:
         sql = 'SELECT * FROM "{}"'.format(path[0].replace('"', '""'))
-    if pool is None or (reader := pool.acquire()) is None:
+    if pool is None or (reader := pool.acquire(is_for_inspection=True)) is None:
         raise BadRequestError("the database is not open on this node: retry, or choose another node")
     try:
-        with reader.lock, _restricted(reader, seconds), contextlib.closing(reader.sqlite.cursor()) as cursor:
+        with reader.lock, _restricted(pool, reader, seconds) as cursor:
             columns = [
                 shorten(it[0], _CELL_LENGTH) for it in cursor.execute(sql or _LIST_TABLES).description or ()
             ]
@@ -46,10 +51,6 @@ def read_rows(
     except (sqlite3.Error, sqlite3.Warning, ValueError) as error:
         reader.check()
         reason = reader.refusal or shorten(str(error), _CELL_LENGTH)
-        if reason == "interrupted":
-            reason = (
-                f"it took more than {seconds:.1f} s. Narrow it, or use `client sql` with a longer --timeout"
-            )
         raise BadRequestError(f"the read-only query has failed: {escape_controls(reason)}") from None
     finally:
         pool.release(reader)
@@ -57,27 +58,52 @@ def read_rows(
 
 
 @contextlib.contextmanager
-def _restricted(reader: Reader, seconds: float) -> Iterator[None]:
-    """Limits what a connection may do, and for how long."""
-    reader.refusal, reader.is_for_inspection = "", True
+def _restricted(pool: ReaderPool, reader: Reader, seconds: float) -> Iterator[sqlite3.Cursor]:
+    """Returns a cursor whose statement is limited in time and disk space."""
     reader.begin()  # It is never committed.
     sqlite, is_done = reader.sqlite, threading.Event()
     sqlite.row_factory, sqlite.text_factory = None, lambda data: data.decode(errors="replace")
     if sys.version_info >= (3, 11):
         sqlite.setlimit(sqlite3.SQLITE_LIMIT_LENGTH, _MAX_VALUE_BYTES)
 
+    deadline = time.monotonic() + seconds
+    # Sorts write temporary files, and no checkpoint can reset the WAL while the transaction is open.
+    reserves = {it: _free_bytes(it) // 2 for it in (pool.folder, temporary_directory.current())}
+
+    def reason_to_interrupt() -> str:
+        if pool.is_closed:
+            return "the node has closed the database: retry, or choose another node"
+        for folder, reserve in reserves.items():
+            if _free_bytes(folder) < reserve:
+                return f"half of the free disk space in {folder} was used while it ran. Narrow it"
+        if time.monotonic() > deadline:
+            return (
+                f"it took more than {seconds:.1f} s. Narrow it, or use `client sql` with a longer --timeout"
+            )
+        return ""
+
     def interrupt_when_due() -> None:
-        is_done.wait(seconds)
-        while not is_done.is_set():  # SQLite ignores an interrupt before the statement has begun.
-            sqlite.interrupt()
-            is_done.wait(_INTERRUPT_INTERVAL)
+        while not is_done.wait(
+            _CHECK_INTERVAL
+        ):  # SQLite ignores an interrupt before the statement has begun.
+            if reason := reason_to_interrupt():
+                reader.refusal = reader.refusal or reason
+                sqlite.interrupt()
 
     (timer := threading.Thread(target=interrupt_when_due, name="raft-sql-timeout", daemon=True)).start()
     try:
-        yield
+        with contextlib.closing(sqlite.cursor()) as cursor:
+            yield cursor
     finally:
         is_done.set()
         timer.join()
+
+
+def _free_bytes(folder: Path | str) -> int:
+    try:
+        return shutil.disk_usage(folder).free
+    except OSError:  # It does not exist.
+        return 0
 
 
 def _cell(value: object, length: int) -> str | None:

@@ -6,6 +6,7 @@ import sqlite3
 import threading
 import time
 from collections.abc import Callable
+from pathlib import Path
 
 from raft_py._sql.pragmas import is_local_read
 from raft_py._sql.rules import refused_action
@@ -19,7 +20,7 @@ _UNSAFE_FUNCTIONS = ("load_extension", "fts3_tokenizer")
 class Reader:
     """One connection, with the reason why it refused its last statement."""
 
-    def __init__(self, sqlite: sqlite3.Connection) -> None:
+    def __init__(self, sqlite: sqlite3.Connection, is_for_inspection: bool) -> None:
         self.sqlite = sqlite
         self.refusal = ""
         self.users = 0
@@ -30,7 +31,7 @@ class Reader:
         """Held during each use of the connection, because another thread may close it."""
         self.cursors: set[sqlite3.Cursor] = set()
         self.is_revoked = self._is_internal = False
-        self.is_for_inspection = False
+        self.is_for_inspection = is_for_inspection
         """Whether it runs an operator's statement. It has other settings then, so it is not reused."""
         sqlite.set_authorizer(self._authorize)
 
@@ -99,20 +100,24 @@ class ReaderPool:
     """The readers of one open database file. Each cursor gets its own, so an unfinished one cannot keep other
     reads at an old state."""
 
-    def __init__(self, connect: Callable[[], sqlite3.Connection]) -> None:
-        self._connect = connect
+    def __init__(self, connect: Callable[[bool], sqlite3.Connection], folder: Path) -> None:
+        """`connect` is told whether the connection is for inspection. `folder` contains the file."""
+        self._connect, self.folder = connect, folder
         # Reentrant, because the garbage collector may release a reader at any time.
         self._lock = threading.RLock()
         self._idle: list[Reader] = []
-        self._is_closed = False
+        self.is_closed = False
         self.readers: set[Reader] = set()
 
-    def acquire(self) -> Reader | None:
+    def acquire(self, *, is_for_inspection: bool = False) -> Reader | None:
         """Returns an unused reader, or None once the pool is closed."""
         with self._lock:
-            if self._is_closed:
+            if self.is_closed:
                 return None
-            reader = self._idle.pop() if self._idle else Reader(self._connect())
+            is_new = is_for_inspection or not self._idle
+            reader = (
+                Reader(self._connect(is_for_inspection), is_for_inspection) if is_new else self._idle.pop()
+            )
             self.readers.add(reader)
             reader.users = 1
             return reader
@@ -128,7 +133,7 @@ class ReaderPool:
             reader.users -= 1
             if reader.users or reader not in self.readers:
                 return
-            is_needed = not self._is_closed and len(self._idle) < _MAX_IDLE_CONNECTIONS
+            is_needed = not self.is_closed and len(self._idle) < _MAX_IDLE_CONNECTIONS
             if not is_needed or reader.is_for_inspection or reader.sqlite.in_transaction:
                 self._discard(reader)
             else:
@@ -137,7 +142,7 @@ class ReaderPool:
     def close(self) -> None:
         """Closes the idle readers. The others finish their statements first."""
         with self._lock:
-            self._is_closed = True
+            self.is_closed = True
             while self._idle:
                 self._discard(self._idle.pop())
 
@@ -154,7 +159,7 @@ class ReaderPool:
 
     def abandon(self) -> None:
         """Forgets all connections without closing them, in a forked child."""
-        self._lock, self._idle, self.readers, self._is_closed = threading.RLock(), [], set(), True
+        self._lock, self._idle, self.readers, self.is_closed = threading.RLock(), [], set(), True
 
     def _discard(self, reader: Reader) -> None:
         self.readers.discard(reader)
