@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import subprocess
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
@@ -68,3 +69,11 @@ def client_command(endpoints: str) -> list[str]:
 def run_client(endpoints: str, *arguments: str | Path, stdin: str = "") -> CommandResult:
     """Runs `client_command` with these arguments to completion."""
     return run([*client_command(endpoints), *arguments], stdin=stdin)
+
+
+def run_advised_command(advice: str, address: str) -> None:
+    """Runs the `raft-server` command that a message quotes, against the node at this address."""
+    quoted = re.search("`raft-server (.*?)`", advice)
+    assert quoted, advice
+    done = raft_server(*quoted[1].replace("HOST:PORT", address).split())
+    assert done.code == 0, done

@@ -8,6 +8,7 @@ from logging.handlers import BufferingHandler
 
 import pytest
 from raft_harness import TIMEOUT, eventually
+from raft_harness.cli import run_advised_command
 from raft_harness.ports import free_ports
 from raft_py import DataDirectoryError, FailedError, RaftNode, latest, replicated
 from raft_py.database import Database
@@ -122,7 +123,7 @@ def test_a_replay_by_other_code_is_reported_and_a_rollback_undoes_it(host, caplo
     host.deposit_without_a_snapshot(500)
     assert host.total(LimitedBank) == 0
     eventually(lambda: f"{WARNING} the earlier code, so" in caplog.text, "it warns")
-    assert "call node.snapshot(). Otherwise, run the earlier code again, and call it there" in caplog.text
+    assert "Otherwise, run the earlier code again, and take it there" in caplog.text
     caplog.clear()
     with host.node(Bank()) as node:
         node.snapshot()
@@ -131,10 +132,15 @@ def test_a_replay_by_other_code_is_reported_and_a_rollback_undoes_it(host, caplo
 
 
 @pytest.mark.full
-def test_a_snapshot_accepts_a_replay_by_other_code(host):
+@pytest.mark.parametrize("has_prompt", [True, False])
+def test_a_snapshot_accepts_a_replay_by_other_code(host, caplog, has_prompt):
     host.deposit_without_a_snapshot(500)
     with host.node(bank := LimitedBank()) as node:
-        node.snapshot()
+        eventually(lambda: "call node.snapshot()" in caplog.text, "it warns")
+        if has_prompt:
+            node.snapshot()
+        else:
+            run_advised_command(caplog.text, node.address)
         bank.deposit(7)
         bank.deposit(200)
     assert host.total(Bank) == 7

@@ -218,6 +218,28 @@ def test_each_replica_can_be_read_after_it_has_diverged_halted_or_lost_its_quoru
 
 
 @pytest.mark.full
+@pytest.mark.parametrize("cause", ["Order", "the layout has changed"])
+def test_an_unreadable_snapshot_is_not_shown_as_an_empty_object(tmp_path, cause):
+    class Edited(Shop):
+        def restore(self, _state):
+            self.sold = 1
+            raise ValueError(cause)
+
+    with ObjectCluster(tmp_path, 1) as cluster, pytest.MonkeyPatch.context() as patch:
+        cluster.restart_all(shop=Shop)
+        cluster.objects[0]["shop"].sell("ann")
+        cluster.nodes[0].snapshot()
+        if cause == "Order":
+            patch.delitem(globals(), "Order")
+        node = cluster.deploy(0, shop=Shop if cause == "Order" else Edited)
+        error = run_client(node.address, "inspect", "shop", "--node", "n0").err
+        assert "the stored data is unchanged, but this node has not loaded it" in error
+        assert cause in error
+        patch.undo()
+        assert "'ann'" in output(cluster.deploy(0, shop=Shop), "inspect", "shop")
+
+
+@pytest.mark.full
 def test_a_halted_database_can_be_read(monkeypatch):
     def fail(*_):
         raise sqlite3.OperationalError("disk I/O error")

@@ -36,6 +36,8 @@ pub(crate) struct Machine {
     pub(crate) records_outcomes: bool,
     pub(crate) command_guard: Option<raft_node::machine::CommandGuard>,
     unhandled: Vec<u64>,
+    /// The log indexes in the last batch whose results could not be encoded. Clones share them.
+    pub(crate) unencodable: Arc<Mutex<Vec<u64>>>,
     host: Arc<Py<PyAny>>,
     name: String,
     version: u32,
@@ -53,6 +55,7 @@ impl Machine {
             records_outcomes: host.getattr("records_outcomes")?.extract()?,
             command_guard: guard.map(|guard| guard.get().0.clone()),
             unhandled: Vec::new(),
+            unencodable: Arc::default(),
             host: Arc::new(host.clone().unbind()),
             name: host.getattr("name")?.extract()?,
             version: host.getattr("version")?.extract()?,
@@ -103,15 +106,16 @@ impl Hosted for Machine {
 
     fn apply(&mut self, batch: &[Committed<'_>]) -> Result<Vec<Bytes>, String> {
         self.thread_state.keep();
-        let (results, unhandled) = self.call(|host| {
+        let (results, unhandled, unencodable) = self.call(|host| {
             let py = host.py();
             let commands = batch.iter().map(|given| (given.index.0, PyBytes::new(py, given.command)));
             let answers = call_user_code(host, "apply", (PyList::new(py, commands)?,))?;
             self.health_warning.set(host.getattr("complaint")?.extract()?);
             let results = answers.try_iter()?.map(|answer| bytes(&answer?)).collect::<PyResult<_>>()?;
-            Ok((results, host.getattr("unhandled")?.extract()?))
+            Ok((results, host.getattr("unhandled")?.extract()?, host.getattr("unencodable")?.extract()?))
         })?;
         self.unhandled = unhandled;
+        *self.unencodable.lock() = unencodable;
         Ok(results)
     }
 

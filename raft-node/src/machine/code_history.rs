@@ -15,6 +15,8 @@ use std::sync::Arc;
 
 use raft_platform::permissions::create;
 
+use super::SNAPSHOT_COMMAND;
+
 /// The file, within the directory of the result journal.
 const FILE: &str = "code";
 
@@ -90,8 +92,8 @@ impl CodeHistory {
         earlier.extend((other.runtime != self.own.runtime).then_some(other.runtime.as_str()));
         format!(
             "{} replays commands that ran with {earlier}, so their effects may change. If that is harmless, \
-             call node.snapshot(). Otherwise, run {earlier} again, and call it there. Until then, each start \
-             replays them",
+             take a snapshot: call node.snapshot(), or run {SNAPSHOT_COMMAND}. Otherwise, run {earlier} \
+             again, and take it there. Until then, each start replays them, and all later commands",
             self.name,
             earlier = earlier.join(" and ")
         )

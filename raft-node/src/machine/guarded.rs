@@ -27,11 +27,15 @@ const LOG_TARGET: &str = "raft_node::machine::envelope";
 /// Runs the queries of callers that may not write.
 pub(super) type RestrictedQueries = Box<dyn Fn(&Bytes) -> Result<Bytes, String> + Send>;
 
+/// Returns the log indexes in the last batch whose results the journal must not record.
+pub(super) type UnverifiedCommands = Box<dyn Fn() -> Vec<u64> + Send>;
+
 /// A user's state machine that is monitored by the watchdog. Its methods are those of [`StateMachine`] that
 /// need a guard.
 pub(super) struct GuardedMachine {
     pub(super) machine: Box<dyn StateMachine>,
     restricted_queries: Option<RestrictedQueries>,
+    unverified_commands: Option<UnverifiedCommands>,
     errors: ErrorSlot,
     pub(super) running: Arc<RunningObject>,
     journal: Option<ResultJournal>,
@@ -44,9 +48,17 @@ impl GuardedMachine {
         running: Arc<RunningObject>,
         watchdog: Arc<Watchdog>,
     ) -> GuardedMachine {
-        let Object { machine, restricted_queries, errors, .. } = object;
+        let Object { machine, restricted_queries, unverified_commands, errors, .. } = object;
         let journal = running.open_journal();
-        GuardedMachine { machine, restricted_queries, errors, running, journal, _watchdog: watchdog }
+        GuardedMachine {
+            machine,
+            restricted_queries,
+            unverified_commands,
+            errors,
+            running,
+            journal,
+            _watchdog: watchdog,
+        }
     }
 
     /// Makes a call unless the object is isolated. Isolates it if the call fails.
@@ -110,7 +122,8 @@ impl GuardedMachine {
             ));
             return None;
         }
-        if let Some(Err(reason)) = self.journal.as_mut().map(|journal| journal.verify(batch, &results)) {
+        let unverified = self.unverified_commands.as_ref().map(|take| take()).unwrap_or_default();
+        if let Some(Err(reason)) = self.journal.as_mut().map(|it| it.verify(batch, &results, &unverified)) {
             self.isolate(reason);
             return None;
         }

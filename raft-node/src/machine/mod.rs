@@ -54,6 +54,7 @@ use std::sync::Arc;
 
 use raft_core::parts::{Address, InvalidName};
 
+use concurrent_queries::MAX_QUERIES;
 use error_slot::ErrorSlot;
 
 pub use app::App;
@@ -79,6 +80,9 @@ pub(crate) use pending_queries::{PendingQueries, failure};
 pub(crate) use running_objects::{RunningObject, RunningObjects};
 pub(crate) use supported_objects::SupportedObjects;
 pub(crate) use watchdog::{HUNG_MACHINE_ADVICE, describe};
+
+/// How an operator takes a snapshot, for advice. A web server has no prompt for a Python call.
+const SNAPSHOT_COMMAND: &str = "`raft-server client snapshot --endpoints HOST:PORT`";
 
 /// The objects to start a node with. The key-value store is always there, too.
 ///
@@ -113,6 +117,7 @@ struct Object {
     classifies_commands: bool,
     concurrent_queries: Option<ConcurrentQueries>,
     restricted_queries: Option<guarded::RestrictedQueries>,
+    unverified_commands: Option<guarded::UnverifiedCommands>,
     inspector: Option<inspector::Inspector>,
     /// Whether its state is on disk, and is also saved between snapshots.
     resumes: bool,
@@ -147,6 +152,7 @@ impl Object {
             classifies_commands: false,
             concurrent_queries: None,
             restricted_queries: None,
+            unverified_commands: None,
             inspector: None,
             resumes: false,
             place: on_disk::DirectoryLocation::default(),
@@ -260,6 +266,14 @@ impl Machine {
         self.change_last(|last| last.restricted_queries = Some(Box::new(query)))
     }
 
+    /// Keeps the results of some commands of the object that was added last out of its journal, so that a
+    /// replay may change them. After each batch, `take` returns their log indexes. For Python.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_unverified_commands(self, take: impl Fn() -> Vec<u64> + Send + 'static) -> Machine {
+        self.change_last(|last| last.unverified_commands = Some(Box::new(take)))
+    }
+
     /// Serves `POST /api/inspect` for the object that was added last. For Python.
     #[doc(hidden)]
     #[must_use]
@@ -267,7 +281,7 @@ impl Machine {
         self,
         read_page: impl Fn(&str) -> Result<Bytes, String> + Send + Sync + 'static,
     ) -> Machine {
-        self.change_last(|last| last.inspector = Some(inspector::Inspector::new(Arc::new(read_page))))
+        self.change_last(|last| last.inspector = Some(inspector::Inspector::new(read_page)))
     }
 
     /// Makes the log record the outcomes of the object that was added last, which has to implement the
@@ -286,7 +300,7 @@ impl Machine {
         self,
         query: impl Fn(&Bytes) -> Result<Bytes, String> + Send + Sync + 'static,
     ) -> Machine {
-        self.change_last(|last| last.concurrent_queries = Some(ConcurrentQueries::new(Arc::new(query))))
+        self.change_last(|last| last.concurrent_queries = Some(ConcurrentQueries::new(query, MAX_QUERIES)))
     }
 
     /// Rejects the commands of the object that was added last if they hang or crash while it prepares them.

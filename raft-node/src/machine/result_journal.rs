@@ -21,6 +21,7 @@ use raft_fork::File;
 use raft_platform::fs::rename;
 use raft_platform::permissions::{create_dir, create_with};
 
+use super::SNAPSHOT_COMMAND;
 use super::code_history::{CodeHistory, ReplayGuard};
 use super::on_disk::remove_or_warn;
 
@@ -97,11 +98,17 @@ impl ResultJournal {
         remove_or_warn(&object_directory.join(JOURNAL));
     }
 
-    /// Compares the results of replayed commands with their records, and records those of new commands.
+    /// Compares the results of replayed commands with their records, and records those of new commands,
+    /// except at the `unverified` log indexes, which are in ascending order.
     ///
     /// # Errors
     /// Which command has another result, and what to do.
-    pub(super) fn verify(&mut self, batch: &[Committed<'_>], results: &[Bytes]) -> Result<(), String> {
+    pub(super) fn verify(
+        &mut self,
+        batch: &[Committed<'_>],
+        results: &[Bytes],
+        unverified: &[u64],
+    ) -> Result<(), String> {
         let mut new = Vec::new();
         for (committed, result) in batch.iter().zip(results) {
             let command = match self.records_outcomes {
@@ -118,11 +125,13 @@ impl ResultJournal {
                     expected.clear();
                     remove_or_warn(&self.directory);
                     self.code.iter_mut().for_each(CodeHistory::clear);
-                    new.extend(own.encode());
                 }
                 Some(record) if record.result != own.result => return Err(self.describe(own.index, command)),
-                None if expected.is_empty() => new.extend(own.encode()),
-                _ => {}
+                None if expected.is_empty() => {}
+                _ => continue,
+            }
+            if unverified.binary_search(&own.index).is_err() {
+                new.extend(own.encode());
             }
         }
         if let Some(first) = new.first_chunk().copied().map(Record::decode) {
@@ -180,10 +189,10 @@ impl ResultJournal {
         format!(
             "the command at log index {index}, {}, has another result on replay than its caller received. \
              The code has changed, or is not deterministic. Restart the node with the earlier code that \
-             last worked, and take a snapshot (in Python, call node.snapshot()). Raise the version to change \
-             a command in a rolling upgrade. To accept the new outcomes instead, delete {} and restart. That \
-             directory holds no state, but commands that the new code rejects, such as calls of a \
-             renamed method, lose their effects",
+             last worked, and run {SNAPSHOT_COMMAND}. Raise the version to change a command in a rolling \
+             upgrade. If the earlier code cannot take a snapshot, or to accept the new outcomes, delete {} \
+             and restart, on each node. That directory holds no state, but commands that the new code \
+             rejects, such as calls of a renamed method, lose their effects",
             String::from_utf8_lossy(&command[..command.len().min(QUOTED_BYTES)]),
             self.directory.display()
         )
@@ -217,7 +226,9 @@ mod tests {
 
     fn verify(journal: &mut ResultJournal, index: u64, command: &'static str, result: &'static str) -> bool {
         let command = Bytes::from(command);
-        journal.verify(&[Committed { index: LogIndex(index), command: &command }], &[result.into()]).is_ok()
+        journal
+            .verify(&[Committed { index: LogIndex(index), command: &command }], &[result.into()], &[])
+            .is_ok()
     }
 
     #[test]

@@ -73,6 +73,8 @@ pub(crate) struct RunningObject {
     pub(super) classifies_commands: bool,
     /// Whether it has caught up with the cluster once since the start.
     pub(crate) has_replayed: AtomicBool,
+    /// Whether it differs from another replica in the latest snapshot.
+    pub(crate) differs: AtomicBool,
     is_removed: watch::Sender<bool>,
     /// Its directory, if the node has a data directory.
     place: DirectoryLocation,
@@ -115,6 +117,7 @@ impl RunningObject {
             has_digest: object.has_digest,
             classifies_commands: object.classifies_commands,
             has_replayed: AtomicBool::new(false),
+            differs: AtomicBool::new(false),
             is_removed: watch::Sender::new(false),
             place: object.place.clone(),
             failure: watch::Sender::new(None),
@@ -403,6 +406,8 @@ impl RunningObjects {
                 continue;
             };
             object.snapshot_index.store(snapshot_index.0, Ordering::Relaxed);
+            let differs = replica.snapshot_differences().iter().any(|it| it.object == object.name());
+            object.differs.store(differs, Ordering::Relaxed);
             if status.version != object.current() {
                 tracing::info!(target: LOG_TARGET,
                     version = status.version,

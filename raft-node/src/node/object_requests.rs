@@ -220,7 +220,7 @@ impl Node {
             // The fault is not the query's, so clients must retry it on another node.
             let error =
                 |reason| if self.is_running() { RequestError::Failed { reason } } else { self.gone() };
-            concurrent.run(query).await.map_err(error)
+            concurrent.run(|| query).await.unwrap_or_else(|it| Err(it.to_string())).map_err(error)
         };
         within(budget.left(), reply).await.unwrap_or(Err(RequestError::ReadTimeout))
     }
@@ -260,7 +260,7 @@ impl Node {
             let reason = format!("{name} is halted: choose a replica (--node) to read it anyway");
             return Err(RequestError::Failed { reason });
         }
-        let page = within(budget.left(), inspector.run(object, || request(budget.left()))).await;
+        let page = within(budget.left(), inspector.run(object, || request(budget.left()).into())).await;
         page.ok_or(RequestError::ReadTimeout)?.ok_or_else(|| self.gone())?.map_err(RequestError::Invalid)
     }
 
@@ -408,6 +408,11 @@ impl Node {
     pub(crate) async fn failed_upgrades(&self) -> Vec<(String, String)> {
         let response = self.request_report(super::Input::FailedUpgrades);
         self.unless_hung(response).await.unwrap_or_default()
+    }
+
+    /// Returns why this node's last snapshot has failed. It would have contained every object.
+    pub(crate) fn snapshot_problem(&self) -> Option<String> {
+        self.shared.snapshots.progress.borrow().problem.clone()
     }
 
     /// Whether an object has failed, and is halted. The node continues to run: `explain` has the reason,
