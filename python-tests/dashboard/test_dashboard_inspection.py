@@ -107,6 +107,19 @@ def test_a_database_is_queried_by_keyboard(open_dashboard, server, size, theme):
     expect(page.find("#data-rows td")).to_have_text(["payments", "table"])
 
 
+def test_an_object_whose_snapshots_fail_is_not_called_healthy(browser):
+    with solo(shared={"shop": (shop := Shop())}) as node:
+        page = Dashboard(browser, f"http://{node.address}/", view="objects")
+        expect(page.find('[data-object="shop"] .hint')).to_have_text("Healthy on 1 of 1 member")
+        latest(shop).sold = object()
+        with pytest.raises(RaftError):
+            node.snapshot()
+        expect(page.find('[data-object="shop"] .hint')).to_have_text("Healthy on 0 of 1 member")
+        expect(page.find('[data-object="shop"] td strong')).to_have_text("Snapshots and backups fail")
+        expect(page.find('[data-object="shop"] td small')).to_contain_text("['sold'] has the type object")
+        page.close()
+
+
 def test_each_halted_replica_can_be_chosen(browser, make_dashboard_server, tmp_path):
     with ObjectCluster(tmp_path, 3) as cluster:
         cluster.restart_all(shop=Shop)

@@ -5,6 +5,7 @@ import re
 
 import pytest
 from raft_harness import eventually
+from raft_harness.cli import run_client
 from raft_harness.object_cluster import ObjectCluster
 from raft_harness.python_binding import run
 from raft_py import ConflictError, FailedError, latest, replicated
@@ -55,8 +56,13 @@ def test_the_object_continues_and_the_advice_loses_nothing(tmp_path, size):
         eventually(lambda: "snapshot_failed" in cluster.problems(0), "it is reported")
         report = str(cluster.nodes[0].explain()["reasons"])
         assert re.search(
-            "_compiled.*cached_property with a new name.*restart each node, and take a snapshot", report
+            "_compiled.*Only if it is a cache.*cached_property with a new name.*each node, and take a snapshot",
+            report,
         )
+        (listed,) = cluster.get(0, "/api/dashboard/objects").ok()["objects"]
+        assert (listed["health"], "_compiled" in listed["detail"]) == ("snapshot_failed", True)
+        for command in ("status", "why"):
+            assert "_compiled" in run_client(cluster.nodes[0].address, command).out
         assert b"\nraft_snapshot_failed 1\n" in cluster.get(0, "/metrics").body
         assert cluster.objects[0]["flags"].add("an") == 2
         for n in range(size):
@@ -65,6 +71,7 @@ def test_the_object_continues_and_the_advice_loses_nothing(tmp_path, size):
             assert matches(cluster) == [["a", "an"]] * size
         cluster.nodes[0].snapshot()
         assert all("snapshot_failed" not in cluster.problems(n) for n in range(size))
+        assert cluster.get(0, "/api/dashboard/objects").ok()["objects"][0]["health"] == "ok"
         cluster.restart_all(flags=CorrectedFlags)
         assert matches(cluster) == [["a", "an"]] * size
 

@@ -124,7 +124,7 @@ export class Inspector {
     hidden(byId("data-jump"), page === null || page.database || (page.next === null && offset === 0));
     if (page === null) return;
     hidden(byId("data-form"), !page.database);
-    if (page.halted) text(byId("data-problem"), "This replica is halted. Its last command may be partly applied.");
+    if (page.halted) text(byId("data-problem"), "This replica is halted. Its last command may be partly applied, and later ones are only in the log.");
     const cell = (value, step) => h("td", {},
       value === null ? h("i", {}, "NULL") : step === null ? visible(value) : this.#link(value, [...path, step]));
     const row = (values, at) => h("tr", {}, ...values.map((value, column) => cell(value, column === 0 ? page.steps[at] : null)));

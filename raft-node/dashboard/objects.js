@@ -13,6 +13,7 @@ const HEALTH = {
   slow: ["Running a slow command", "warning"],
   upgrade_failed: ["Upgrade failed", "warning"],
   differs: ["Differs from other replicas", "warning"],
+  snapshot_failed: ["Snapshots and backups fail", "warning"],
   unused: ["Not in use yet", "warning"],
   replaying: ["Replaying the log", "warning"],
 };

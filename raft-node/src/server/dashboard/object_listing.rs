@@ -21,7 +21,8 @@ pub(crate) struct ObjectListing {
 #[schema(as = DashboardObject)]
 struct ListedObject {
     name: String,
-    /// `ok`, `halted`, `disk_full`, `slow`, `hung`, `upgrade_failed`, `differs`, `unused` or `replaying`.
+    /// `ok`, `halted`, `disk_full`, `slow`, `hung`, `upgrade_failed`, `differs`, `snapshot_failed`, `unused` or
+    /// `replaying`.
     health: String,
     /// The cause, if the health has one.
     #[schema(required)]
@@ -43,7 +44,7 @@ pub(crate) async fn list_objects(node: &Node) -> ObjectListing {
     let failed_upgrades = node.failed_upgrades().await;
     let listed = |object: &RunningObject| {
         let upgrade = failed_upgrades.iter().find(|(name, _)| name == object.name());
-        let (health, detail) = health(object, upgrade.map(|(_, error)| error.clone()));
+        let (health, detail) = health(node, object, upgrade.map(|(_, error)| error.clone()));
         let code = object.code.map(|code| format!("{code:016x}"));
         ListedObject { name: object.name().to_owned(), health: health.to_owned(), detail, code }
     };
@@ -55,7 +56,11 @@ pub(crate) async fn list_objects(node: &Node) -> ObjectListing {
 }
 
 /// Returns the most serious condition of an object, with its cause.
-fn health(object: &RunningObject, upgrade_error: Option<String>) -> (&'static str, Option<String>) {
+fn health(
+    node: &Node,
+    object: &RunningObject,
+    upgrade_error: Option<String>,
+) -> (&'static str, Option<String>) {
     let problems = [
         ("halted", object.failure()),
         ("disk_full", object.disk_full()),
@@ -63,6 +68,8 @@ fn health(object: &RunningObject, upgrade_error: Option<String>) -> (&'static st
         ("hung", object.calls.hung().map(|(work, took)| describe(object.name(), work, took))),
         ("upgrade_failed", upgrade_error),
         ("differs", object.health_warning.get()),
+        ("differs", object.differs.load(Relaxed).then(|| "in the latest snapshot: see `client why`".into())),
+        ("snapshot_failed", node.snapshot_problem()),
     ];
     match problems.into_iter().find(|(_, detail)| detail.is_some()) {
         Some(problem) => problem,
