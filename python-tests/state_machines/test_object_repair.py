@@ -86,9 +86,11 @@ def test_the_advice_after_a_deployment_without_a_version_repairs_the_replicas(cl
 
     advice = eventually(differences, "it is reported", interval=0.2)[0]["advice"]
     assert "deployment" in advice
-    inspect = cluster.nodes[0].address, "inspect", "it", "count", "--node"
-    assert [run_client(*inspect, f"n{n}").out for n in range(3)] == ["1\n", "1\n", "2\n"]
-    done = follow(cluster, advice.replace("NAME", "it").replace("NODE", "n2"))
+    assert cluster.get(0, "/api/dashboard/objects").ok()["objects"][0]["health"] == "differs"
+    advice = advice.replace("NAME", "it").replace("NODE", "n2").replace("OTHER", "n0")
+    table = ["Path", "n2", "n0", '["count"]', "2", "1"]
+    eventually(lambda: follow(cluster, advice.partition("To see")[2]).out.split() == table, "both have it")
+    done = follow(cluster, advice)
     assert (done.code, done.out) == (0, "replaced it on n0, n1 with the state of n2\n"), done
     assert totals(cluster) == [2, 2, 2]
     assert "copies_differ" not in cluster.problems(2)

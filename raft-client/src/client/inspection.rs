@@ -1,10 +1,15 @@
-//! Requests a page of a Python object's data.
+//! Requests a page of a Python object's data, or its state in a member's snapshot.
 
 use bytes::Bytes;
 use hyper::Method;
+use raft_core::parts::SnapshotObjects;
+use raft_core::snapshot::{Piece, Reader};
 
 use super::api_request::ApiRequest;
-use super::{ApiResponse, Client, ClientError, JSON, encoded, wire};
+use super::{ApiResponse, Client, ClientError, Consistency, JSON, encoded, wire};
+
+/// Precedes each piece of an object, unless it is the only part of the snapshot (`raft_core::parts`).
+const PIECE_TAG: &[u8] = &[0xfd, 1];
 
 impl Client {
     /// Sends `POST /api/inspect` with this body, to the member `node` or to any.
@@ -29,5 +34,29 @@ impl Client {
             ))),
             result => result,
         }
+    }
+
+    /// Downloads a member's latest snapshot. Returns its log index, and the state of an in-memory Python
+    /// object, which is empty if the snapshot lacks it.
+    ///
+    /// # Errors
+    /// As [`Client::backup`]; `InvalidInput` if no such member responds.
+    #[doc(hidden)]
+    pub async fn object_snapshot(&self, name: &str, node: &str) -> Result<(u64, Vec<u8>), ClientError> {
+        let mut backup = self.only_member(node).await?.with_consistency(Consistency::Stale).backup().await?;
+        let (mut reader, mut found) = (Reader::new(node.to_owned()), SnapshotObjects::default());
+        let mut state = Vec::new();
+        while let Some(part) = backup.next().await? {
+            reader.feed(part);
+            // The download has verified the checksums.
+            while let Ok(Some(piece)) = reader.next_piece() {
+                let (Piece::Machine(piece), count) = (piece, found.objects.len()) else { continue };
+                found.add_piece(&piece);
+                if found.objects.len() == count && found.objects.last().is_some_and(|it| it.name() == name) {
+                    state.extend_from_slice(piece.strip_prefix(PIECE_TAG).unwrap_or(&piece));
+                }
+            }
+        }
+        Ok((backup.finish()?.index.0, state))
     }
 }

@@ -7,7 +7,7 @@ use serde_json::json;
 
 use super::args::OutputFormat;
 use super::stdio::{print, warn};
-use super::{escape, format};
+use super::{escape, format, replica_diff};
 use crate::failure::{Failure, print_notice};
 use crate::text_table::align_columns;
 
@@ -20,6 +20,9 @@ pub(crate) enum InspectionCommand {
         /// The attributes, keys and indexes that lead to a value, or a table of a Database
         #[arg(allow_negative_numbers = true)]
         path: Vec<String>,
+        /// List the first difference in each attribute between the latest snapshots of --node and this member
+        #[arg(long, value_name = "OTHER", requires = "node", conflicts_with_all = ["path", "offset"])]
+        compare: Option<String>,
     },
     /// Run a read-only SQL query on a Python Database, 50 rows at a time; a token needs the role backup
     Sql {
@@ -46,6 +49,7 @@ pub(crate) struct PageArgs {
 struct Page {
     node_id: String,
     halted: bool,
+    database: bool,
     value: Option<String>,
     columns: Vec<String>,
     rows: Vec<Vec<Option<String>>>,
@@ -57,18 +61,27 @@ pub(super) async fn execute(
     command: InspectionCommand,
     output: OutputFormat,
 ) -> Result<(), Failure> {
-    let (PageArgs { object, node, offset }, mut body) = match command {
-        InspectionCommand::Inspect { page, path } => (page, json!({ "path": path })),
-        InspectionCommand::Sql { page, query } => (page, json!({ "sql": query.unwrap_or_default() })),
+    let (PageArgs { object, node, offset }, mut body, other) = match command {
+        InspectionCommand::Inspect { page, path, compare } => (page, json!({ "path": path }), compare),
+        InspectionCommand::Sql { page, query } => (page, json!({ "sql": query.unwrap_or_default() }), None),
     };
     body["offset"] = offset.into();
     let response = client.inspect(Some(&object), node.as_deref(), body.to_string().into()).await?.body;
+    let page: Page = serde_json::from_slice(&response).map_err(Failure::general)?;
+    if let Some(other) = other {
+        if page.database {
+            return Err(Failure::usage(format!(
+                "{object} is a Database: compare it with `client sql --node`"
+            )));
+        }
+        return replica_diff::run(client, &object, [&page.node_id, &other], output).await;
+    }
     if output == OutputFormat::Json {
         return print(&format::line(escape::json(&String::from_utf8_lossy(&response))));
     }
-    let page: Page = serde_json::from_slice(&response).map_err(Failure::general)?;
     if page.halted {
-        warn(format!("{object} is halted on {}: its last command may be partly applied", page.node_id));
+        let state = "its last command may be partly applied, and later ones are only in the log";
+        warn(format!("{object} is halted on {}: {state}", page.node_id));
     }
     print(as_text(&page).as_bytes())?;
     if let Some(next) = page.next {

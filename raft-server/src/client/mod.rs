@@ -20,6 +20,7 @@ mod members;
 mod queues;
 mod read;
 mod recording;
+mod replica_diff;
 mod selection;
 mod set;
 mod shell;

@@ -1,0 +1,106 @@
+//! `client inspect --compare`: finds where two replicas of an in-memory Python object differ.
+//!
+//! It compares their latest snapshots, as the nodes do for `copies_differ`. Those have the same log index,
+//! whereas pages of the live objects would also differ by the commands between two requests.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use raft_node::client::Client;
+use serde_json::value::RawValue;
+use serde_json::{from_str, json};
+
+use super::args::OutputFormat;
+use super::stdio::print;
+use super::{escape, format};
+use crate::failure::Failure;
+use crate::text_table::align_columns;
+
+const MAX_ROWS: usize = 50;
+const MAX_VALUE_CHARS: usize = 120;
+
+/// The children of a value by their index or key, as JSON. Its length comes first, to keep numbers in order.
+type Children<'a> = BTreeMap<(usize, String), &'a str>;
+
+pub(super) async fn run(
+    client: &Client,
+    name: &str,
+    nodes: [&str; 2],
+    output: OutputFormat,
+) -> Result<(), Failure> {
+    let (index, ours) = client.object_snapshot(name, nodes[0]).await?;
+    let (other_index, theirs) = client.object_snapshot(name, nodes[1]).await?;
+    let (Some(ours), Some(theirs), true) = (parts(&ours), parts(&theirs), index == other_index) else {
+        return Err(Failure::general(format!(
+            "the latest snapshots, of log indexes {index} and {other_index}, do not have {name} at the same \
+             index: run `client snapshot`, and retry"
+        )));
+    };
+    // The first element is not compared: it has the log index and the version.
+    let pairs = ours.iter().zip(theirs).skip(1);
+    let rows: Vec<_> =
+        pairs.flat_map(|(a, b)| differences("", Some(a.get()), Some(b.get()), MAX_ROWS)).collect();
+    let columns = ["Path", nodes[0], nodes[1]].map(str::to_owned).to_vec();
+    if output == OutputFormat::Json {
+        let document = json!({ "index": index, "columns": columns, "rows": rows });
+        return print(&format::line(escape::json(&document.to_string())));
+    } else if rows.is_empty() {
+        return print(&format::line(format!("no difference in the snapshot of log index {index}")));
+    }
+    let escaped = |row: &Vec<String>| row.iter().map(|text| escape::cell(text)).collect::<Vec<String>>();
+    print(align_columns(&std::iter::once(&columns).chain(&rows).map(escaped).collect::<Vec<_>>()).as_bytes())
+}
+
+/// Splits a snapshot, as `raft_py._objects.snapshots` writes it, into its elements.
+fn parts(snapshot: &[u8]) -> Option<Vec<&RawValue>> {
+    let text = str::from_utf8(snapshot).ok()?;
+    let with_references = from_str::<BTreeMap<&str, &RawValue>>(text).unwrap_or_default();
+    from_str(with_references.get("state").map_or(text, |state| state.get())).ok()
+}
+
+/// Returns the path and both values of the first difference in each child, up to `limit`.
+fn differences(path: &str, ours: Option<&str>, theirs: Option<&str>, limit: usize) -> Vec<Vec<String>> {
+    if ours == theirs {
+        return Vec::new();
+    }
+    if let (Some((kind, a)), Some((other_kind, b))) = (ours.and_then(children), theirs.and_then(children))
+        && kind == other_kind
+    {
+        let steps = a.keys().chain(b.keys()).collect::<BTreeSet<_>>().into_iter();
+        let found = steps.flat_map(|it| {
+            differences(&format!("{path}[{}]", it.1), a.get(it).copied(), b.get(it).copied(), 1)
+        });
+        return found.take(limit).collect();
+    }
+    let preview = |value: Option<&str>| {
+        let text = value.unwrap_or("(missing)");
+        text.char_indices()
+            .nth(MAX_VALUE_CHARS)
+            .map_or(text.to_owned(), |(end, _)| format!("{}…", &text[..end]))
+    };
+    vec![vec![path.to_owned(), preview(ours), preview(theirs)]]
+}
+
+/// Returns the type and the children of an encoded value. Scalars stay text, so that no number is rounded.
+fn children(value: &str) -> Option<(String, Children<'_>)> {
+    fn child(step: String, value: &RawValue) -> ((usize, String), &str) {
+        ((step.len(), step), value.get())
+    }
+    if let Ok(items) = from_str::<Vec<&RawValue>>(value) {
+        let items = items.into_iter().enumerate().map(|(at, it)| child(at.to_string(), it));
+        return Some(("list".to_owned(), items.collect()));
+    }
+    let fields: BTreeMap<String, &RawValue> = from_str(value).ok()?;
+    let items = match fields.first_key_value().filter(|(tag, _)| fields.len() == 1 && tag.starts_with('$')) {
+        None => fields.iter().map(|(key, &it)| child(json!(key).to_string(), it)).collect(),
+        Some((tag, &pairs)) if tag == "$dict" => {
+            let pairs: Vec<(&RawValue, &RawValue)> = from_str(pairs.get()).ok()?;
+            pairs.into_iter().map(|(key, it)| child(key.to_string(), it)).collect()
+        }
+        // The items come first, before a default value or a maximum length.
+        Some((tag, &content)) if tag.starts_with("$collections.") => {
+            return Some((tag.clone(), children(children(content.get())?.1.into_values().next()?)?.1));
+        }
+        Some((tag, &content)) => return Some((tag.clone(), children(content.get())?.1)),
+    };
+    Some(("dict".to_owned(), items))
+}
