@@ -56,7 +56,7 @@ def test_the_object_continues_and_the_advice_loses_nothing(tmp_path, size):
         eventually(lambda: "snapshot_failed" in cluster.problems(0), "it is reported")
         report = str(cluster.nodes[0].explain()["reasons"])
         assert re.search(
-            "_compiled.*Only if it is a cache.*cached_property with a new name.*each node, and take a snapshot",
+            "_compiled.*Only if it is a cache.*a new name.*restart each node, and take a snapshot",
             report,
         )
         (listed,) = cluster.get(0, "/api/dashboard/objects").ok()["objects"]

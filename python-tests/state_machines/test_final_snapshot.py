@@ -192,10 +192,10 @@ def test_the_advice_after_a_crash_and_two_edits_recovers_the_data(host):
     host.deposit_without_a_snapshot(50)
     with host.node(bank := LimitedBank()):
         bank.deposit(7)
-    with host.node(bank := Renamed()), pytest.raises(FailedError, match=r"last worked.*node\.snapshot"):
+    with host.node(bank := Renamed()), pytest.raises(FailedError, match="last worked") as halted:
         latest(bank)
     with host.node(LimitedBank()) as node:
-        node.snapshot()
+        run_advised_command(str(halted.value), node.address)
     assert host.total(Renamed) == 57
 
 

@@ -21,8 +21,8 @@ pub(crate) struct ObjectListing {
 #[schema(as = DashboardObject)]
 struct ListedObject {
     name: String,
-    /// `ok`, `halted`, `disk_full`, `slow`, `hung`, `upgrade_failed`, `differs`, `snapshot_failed`, `unused` or
-    /// `replaying`.
+    /// `ok`, `halted`, `disk_full`, `slow`, `hung`, `upgrade_failed`, `differs`, `snapshot_failed`,
+    /// `unused` or `replaying`.
     health: String,
     /// The cause, if the health has one.
     #[schema(required)]
