@@ -6,6 +6,7 @@ The simulator has the variations (`raft-sim/src/world/sole_voters.rs`).
 import pytest
 from raft_harness import MakeCluster, eventually
 from raft_harness.cluster import Cluster, if_reachable
+from raft_harness.python_binding import run
 from raft_harness.tls import TlsCluster
 
 
@@ -55,9 +56,37 @@ def test_a_member_on_the_directory_of_a_single_node_acknowledges_nothing(make_cl
     assert (first.http.set_key("lost", 1).status, first.http.get("/api/get/real").status) == (503, 503)
     assert first.store() == {"trial": 1}
     assert "not_replicated" not in first.problem_codes()
+    eventually(lambda: "separate_cluster" in first.log_text(), "it has probed its peers")
+    assert first.problem_codes().count("separate_cluster") == 1
     assert "restart it on the right one" in first.why()["reasons"][0]["advice"]
+    assert "client members" not in str(first.why()), "it refuses membership changes"
 
     first.stop()
     first.wipe()
     real.rename(first.data)
     assert cluster.start().assert_stores_equal() == {"real": 1}
+
+
+@pytest.mark.full
+def test_python_reports_a_separate_cluster_without_a_log_handler(tmp_path):
+    done = run(f"""
+        import io
+        from raft_harness import eventually
+        from raft_harness.ports import free_ports
+
+        ports = dict(zip("ab", free_ports(2)))
+        def node(name, **members):
+            return RaftNode(name, ports[name], data_dir={str(tmp_path)!r} + "/" + name, **members)
+
+        for name in ports:
+            with node(name, single=True, request_timeout=TIMEOUT) as single:
+                single.set("k", name)
+        peers = {{name: f"127.0.0.1:{{port}}" for name, port in ports.items()}}
+        sys.stderr = printed = io.StringIO()
+        try:
+            with node("a", peers=peers), node("b", peers=peers):
+                eventually(lambda: printed.getvalue().count("separate_cluster") >= 2, "both print it", 30)
+        finally:
+            sys.stderr = sys.__stderr__
+    """)
+    assert done.returncode == 0, done.stderr

@@ -21,6 +21,7 @@ use super::explain::TWO_CLUSTERS_ADVICE;
 use super::timeouts::sleep;
 use super::{Explanation, Node, Reason};
 use crate::client::Probe;
+use crate::log_targets::VISIBLE_WARNING_SPAN;
 use crate::settings::config::Config;
 use crate::settings::with_setting_names;
 
@@ -75,7 +76,8 @@ impl JoinState {
         if let (Some(waiting), Some(why)) = (waiting, &*self.refusal.lock()) {
             waiting.advice = format!("The cluster's last response: {why}.");
         }
-        if let Some(reason) = self.reason() {
+        // A node that refuses requests has said so already, and would refuse the advice of this reason.
+        if let Some(reason) = self.reason().filter(|_| !found.reasons.iter().any(is_separate_cluster)) {
             found.ok = false;
             found.summary = format!("{node_id} is in a separate cluster: {}", reason.detail);
             found.reasons.insert(0, reason);
@@ -84,11 +86,15 @@ impl JoinState {
     }
 }
 
+fn is_separate_cluster(reason: &Reason) -> bool {
+    reason.code == "separate_cluster"
+}
+
 /// Probes the other nodes periodically, until the node stops. `known` are the servers that are or were
 /// members of this node's cluster, as far as its disk tells.
 pub(super) async fn detect_split_cluster(node: Node, mut known: BTreeSet<NodeId>) {
     let mut members = node.subscribe_members();
-    let mut pause = INITIAL_BACKOFF;
+    let (mut pause, mut logged) = (INITIAL_BACKOFF, None);
     while node.is_running() {
         let present: Vec<NodeId> = {
             let seen = members.borrow_and_update();
@@ -102,10 +108,12 @@ pub(super) async fn detect_split_cluster(node: Node, mut known: BTreeSet<NodeId>
         known.extend(present);
         let found = if is_alone { find_other_cluster(&node, &known).await } else { None };
         let is_found = found.is_some();
-        let before = std::mem::replace(&mut *node.shared.join_state.other.lock(), found.clone());
-        match found {
-            Some(reason) if before.as_ref() != Some(&reason) => {
-                let Reason { code, detail, advice, .. } = reason;
+        *node.shared.join_state.other.lock() = found;
+        let reasons = if is_found { node.explain().await.reasons } else { Vec::new() };
+        let before = std::mem::replace(&mut logged, reasons.into_iter().find(is_separate_cluster));
+        match &logged {
+            Some(Reason { code, detail, advice, .. }) if before != logged => {
+                let _span = tracing::trace_span!(VISIBLE_WARNING_SPAN).entered();
                 tracing::warn!(target: LOG_TARGET, code, "{detail}. {advice}");
             }
             None if before.is_some() => {

@@ -118,13 +118,17 @@ pub(super) fn of(view: NodeView<'_>) -> Explanation {
 /// What is wrong with the disk of a peer, or the connection to it.
 fn of_peer(NodeView { config, replica, states, .. }: NodeView<'_>, peer: &NodeId) -> Vec<Reason> {
     let consensus = replica.consensus();
+    // Such a node refuses the membership changes that the advice would name.
+    if consensus.peer_in_competing_cluster().is_some() {
+        return Vec::new();
+    }
     let mut reasons = Vec::from_iter(peers::superseded(config, consensus, peer));
     let is_superseded = !reasons.is_empty();
     reasons.extend(peers::second_process(peer, states));
     reasons.extend(lost_data::peer_rolled_back(consensus, peer));
     reasons.extend(peer_reachability::unreachable(config, consensus, peer, states));
-    // If this node is not a member, or has a separate cluster, the refusals of its peers add nothing.
-    if !is_superseded && consensus.removed().is_none() && consensus.peer_in_competing_cluster().is_none() {
+    // If this node is not a member, the refusals of its peers add nothing.
+    if !is_superseded && consensus.removed().is_none() {
         let refusal = consensus.admission().refusals().get(peer);
         reasons.extend(refusal.and_then(|refusal| peers::unwelcome(config, consensus, peer, refusal)));
     }
