@@ -6,6 +6,7 @@
 
 use std::time::Duration;
 
+use raft_core::consensus::Timing;
 use raft_core::types::Time;
 
 /// The largest store beside which objects get early snapshots.
@@ -21,6 +22,17 @@ const DEBT_PER_PAUSE: u32 = 1000;
 
 /// Without a pause, replicas are compared this long after a command, unless that would increase the debt.
 const COMPARISON_DELAY: Duration = Duration::from_secs(30);
+
+/// How long optional snapshots wait for an absent member. One that stays down must not end them for good.
+const MAX_ABSENCE: Duration = Duration::from_secs(3600);
+
+/// Whether optional snapshots wait for a follower whose last response is `silence` old. If it had to catch up
+/// from a snapshot, it would lose its history, and its own state of each object.
+///
+/// A paused process stays connected. The status reports it after a second, when a snapshot is already due.
+pub(super) fn delays_snapshots(is_connected: bool, silence: Duration, timing: &Timing) -> bool {
+    (!is_connected || silence >= timing.election_timeout_min) && silence < MAX_ABSENCE
+}
 
 #[derive(Default)]
 pub(super) struct EarlySnapshots {
@@ -82,6 +94,18 @@ mod tests {
                 assert_eq!(taken[0], 1);
                 assert!(taken.len() as u64 * bytes < 400_000_000, "{} of {bytes} bytes", taken.len());
             }
+        }
+    }
+
+    #[test]
+    fn snapshots_wait_for_an_absent_member_for_an_hour() {
+        let timing = Timing::default();
+        assert!(!delays_snapshots(true, timing.heartbeat_interval, &timing));
+        assert!(delays_snapshots(false, Duration::ZERO, &timing));
+        for is_connected in [false, true] {
+            let delays = |silence| delays_snapshots(is_connected, silence, &timing);
+            assert!(delays(MIN_PAUSE) && delays(Duration::from_secs(3599)));
+            assert!(!delays(Duration::from_secs(3600)));
         }
     }
 
