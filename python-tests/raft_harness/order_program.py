@@ -20,7 +20,6 @@ from raft_py.database import Database
 
 from raft_harness.waiting import TIMEOUT
 
-
 FAIL_ONCE = threading.Event()
 
 
