@@ -6,10 +6,11 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use raft_core::access::TokenRole;
 use raft_core::parts::{Address, is_unknown};
+use raft_core::replica::Outcome;
 use raft_core::types::{Level, NodeId};
 
 use super::timeouts::{self, within};
-use super::{Explanation, Node, ReadOptions, WriteOptions, explain, session_result};
+use super::{Explanation, Leadership, Node, ReadOptions, WriteOptions, explain, session_result};
 use crate::api::Applied;
 use crate::api::error::RequestError;
 use crate::machine::{RunningObject, RunningObjects, failure};
@@ -68,9 +69,13 @@ impl Node {
             Box::pin(within(LEVEL_TIMEOUT.min(budget.left() / 2), self.objects().store_opens())).await;
             options.timeout = Some(budget.left());
         }
+        let command = object.address.command(&command);
+        let may_resend = object.records_outcomes && options.session.is_some();
+        let resent = async { Box::pin(self.resend_to_next_leader(object, &command, &options)).await };
         let outcome = tokio::select! {
             biased;
-            outcome = self.commit(object.address.command(&command), &options) => outcome?,
+            outcome = self.commit(command.clone(), &options) => outcome?,
+            Ok(outcome) = resent, if may_resend => outcome,
             reason = object.until_failed() => {
                 return Err(RequestError::FailedMeanwhile { reason: isolated(object, &reason) });
             }
@@ -81,6 +86,20 @@ impl Node {
             return Err(removed(object));
         }
         Ok(Applied { answer, revision: outcome.index })
+    }
+
+    /// Sends a command in a session again once another node leads, if the object waits for its storage. This
+    /// node may have appended the command as the leader, and then has no result until that wait ends.
+    async fn resend_to_next_leader(
+        &self,
+        object: &RunningObject,
+        command: &Bytes,
+        options: &WriteOptions,
+    ) -> Result<Outcome, RequestError> {
+        let term = self.leader().term;
+        let has_successor = |now: Leadership| now.term > term && now.leader_id.is_some() && !now.is_leader;
+        until(|| object.disk_full().is_some() && has_successor(self.leader())).await;
+        self.commit(command.clone(), options).await
     }
 
     /// Waits until the log names an object. Fails if the cluster runs a version before `since`: some members
