@@ -8,9 +8,6 @@ use raft_core::snapshot::{Piece, Reader};
 use super::api_request::ApiRequest;
 use super::{ApiResponse, Client, ClientError, Consistency, JSON, encoded, wire};
 
-/// Precedes each piece of an object, unless it is the only part of the snapshot (`raft_core::parts`).
-const PIECE_TAG: &[u8] = &[0xfd, 1];
-
 impl Client {
     /// Sends `POST /api/inspect` with this body, to the member `node` or to any.
     ///
@@ -53,7 +50,7 @@ impl Client {
                 let (Piece::Machine(piece), count) = (piece, found.objects.len()) else { continue };
                 found.add_piece(&piece);
                 if found.objects.len() == count && found.objects.last().is_some_and(|it| it.name() == name) {
-                    state.extend_from_slice(piece.strip_prefix(PIECE_TAG).unwrap_or(&piece));
+                    state.extend_from_slice(SnapshotObjects::content(&piece));
                 }
             }
         }

@@ -86,6 +86,13 @@ impl SnapshotObjects {
         );
     }
 
+    /// Returns an object's own bytes in one of its pieces.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn content(piece: &[u8]) -> &[u8] {
+        piece.strip_prefix(&[TAGGED, PIECE]).unwrap_or(piece)
+    }
+
     /// Whether no further object can follow.
     #[must_use]
     pub fn is_complete(&self) -> bool {

@@ -26,7 +26,7 @@ const MAX_OBJECTS: usize = 256;
 /// Further advice if the version of a Python class is too low, because a halted object prevents snapshots.
 const HALTED_MIGRATION_ADVICE: &str = ". If run_version has halted the object after a replay with edited \
     code, give the earlier code that version, and let run_version do nothing for it. Run that, call \
-    node.snapshot(), and then migrate in the next version";
+    node.snapshot() or run `raft-server client snapshot`, and then migrate in the next version";
 
 /// The store, and the objects beside it.
 pub(crate) struct MachineSet {
