@@ -27,6 +27,7 @@ mod members;
 pub(crate) mod numbered_writes;
 mod object_repair;
 mod object_requests;
+mod open_access;
 mod peer_reachability;
 mod port_owner;
 mod quorum_loss;

@@ -246,6 +246,9 @@ fn spawn(
     let lifecycle = parts.lifecycle.clone();
     let saved = parts.node.shared.saved.clone();
     request_precise_timers();
+    if let Some(warning) = parts.node.open_access_warning() {
+        runtime.spawn(parts.node.clone().warn_unless_tokens_are_required(warning));
+    }
     let thread = threads::spawn_inside("raft-node", move || {
         // Report a panic to the node's clients as a failure, instead of ending the host's process.
         match catch_unwind(AssertUnwindSafe(|| runtime.block_on(run(parts, tasks)))) {

@@ -12,6 +12,6 @@ mod table;
 pub use builder::NodeBuilder;
 #[doc(hidden)]
 pub use names::name_settings_as_flags;
-pub(crate) use names::with_setting_names;
+pub(crate) use names::{has_flags, with_setting_names};
 pub use server_options::ServerOptions;
 pub use table::*;

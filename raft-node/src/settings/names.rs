@@ -12,9 +12,14 @@ pub fn name_settings_as_flags() {
     HAS_FLAGS.store(true, Ordering::Relaxed);
 }
 
+/// Whether this process is `raft-server`, which also takes its settings from the environment.
+pub(crate) fn has_flags() -> bool {
+    HAS_FLAGS.load(Ordering::Relaxed)
+}
+
 /// Replaces the flags of settings in a message with their keys, unless this process has the flags.
 pub(crate) fn with_setting_names(message: &str) -> String {
-    if HAS_FLAGS.load(Ordering::Relaxed) {
+    if has_flags() {
         return message.to_owned();
     }
     let rename = |word: &str| {
