@@ -40,6 +40,8 @@ const ALL_ADDRESSES_TRIED_AFTER: Duration = Duration::from_millis(500);
 /// The time limit for connecting, so that the client can try other endpoints.
 pub(super) const DIAL_TIMEOUT: Duration = Duration::from_secs(2);
 const HANDSHAKE_TIMED_OUT: &str = "cannot connect: timed out in the TLS handshake";
+/// A node receives a body of up to this size before it responds, even with an error.
+const MAX_AWAITED_BODY_BYTES: usize = 64 << 10;
 
 pub(super) const JSON: &str = "application/json";
 pub(super) const BYTES: &str = "application/octet-stream";
@@ -54,6 +56,7 @@ pub(super) struct Http1Connection {
     pub(super) peer: Option<SocketAddr>,
     /// The runtime that drives it.
     pub(super) runtime: runtime::Id,
+    pub(super) last_used: Instant,
 }
 
 /// How the client ends a connection.
@@ -163,6 +166,7 @@ impl EndpointParts<'_> {
         let text = text.trim();
         let (scheme, rest) = match text.split_once("://") {
             Some((scheme @ ("http" | "https"), rest)) => (Some(scheme), rest),
+            Some(("raft", rest)) => (None, rest),
             _ => (None, text),
         };
         let (secret, address) = match rest.rsplit_once('@') {
@@ -194,7 +198,8 @@ fn token_in_url(secret: &str, address: &str) -> Result<Token, String> {
 
 impl Endpoint {
     /// Parses `HOST:PORT`. With a leading `http://`, the endpoint is used without TLS, and with `https://`
-    /// never without it. A token may stand before the host: `https://TOKEN@HOST:PORT`.
+    /// never without it. `raft://`, as in the adapters' URLs, has no effect. A token may stand before the
+    /// host: `https://TOKEN@HOST:PORT`.
     pub(super) fn parse(text: &str, connector: &Connector) -> Result<Endpoint, ClientError> {
         let invalid = |error: String| ClientError::InvalidInput(format!("bad endpoint: {error}"));
         let EndpointParts { scheme, secret, address } = EndpointParts::of(text);
@@ -260,7 +265,12 @@ impl Endpoint {
         loop {
             let response = self.send(&mut sender, request.to_request(deadline), token, deadline).await?;
             let response = read(response, &self.address, deadline).await?;
-            self.pools.put(sender);
+            // An error other than a failed condition may precede the end of a large body. hyper would queue
+            // the next request behind the rest, for which the node waits only a few seconds.
+            if response.status < 300 || response.status == 412 || request.body.len() <= MAX_AWAITED_BODY_BYTES
+            {
+                self.pools.put(sender);
+            }
             token = tokens.next();
             if response.status != 401 || token.is_none() {
                 return Ok(response);
@@ -410,7 +420,7 @@ impl Endpoint {
                 *refusal.lock() = describe_rejection_with(&error, advice);
             }
         });
-        Ok(Http1Connection { http, peer, runtime: Handle::current().id() })
+        Ok(Http1Connection { http, peer, runtime: Handle::current().id(), last_used: Instant::now() })
     }
 }
 

@@ -127,8 +127,9 @@ pub struct ClientConfig {
 /// Splits a list of endpoints. They are separated by commas.
 #[must_use]
 pub fn split_endpoints(text: &str) -> Vec<String> {
-    let parts = trim_setting(text).split(',').map(str::trim).filter(|part| !part.is_empty());
-    parts.map(str::to_owned).collect()
+    // Celery separates its failover URLs with semicolons.
+    let parts = trim_setting(text).split(',').flat_map(|part| part.split(";raft://"));
+    parts.map(str::trim).filter(|part| !part.is_empty()).map(str::to_owned).collect()
 }
 
 /// Returns the endpoints in `RAFT_ENDPOINTS`; `None` if the variable is blank or not set.
