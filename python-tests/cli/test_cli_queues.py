@@ -1,14 +1,19 @@
 """`client queue`."""
 
+import json
+import pickle
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
 import pytest
 from raft_harness import TIMEOUT, MakeCluster
+from raft_harness.cli import raft_server, run_client
 from raft_harness.cli_fixtures import Cli
 from raft_harness.job_queues import fail_celery_task, fail_job
 from raft_py import Key, Queue, RaftClient
+
+CELERY_COLUMNS = ["QUEUE", "WAITING", "UNACKNOWLEDGED", "DELAYED"]
 
 
 @pytest.fixture
@@ -53,10 +58,58 @@ def test_celery(client_cli: Cli, prefix: str | None) -> None:
     fail_celery_task(client_cli.node.address, "no printer", prefix)
     name = f"{prefix or 'celery/'}queues/celery"
     assert counts(client_cli) == {name: (1, 0, 0, 0)}
-    title, task, error, frame = client_cli.ok("queue").splitlines()[3:]
+    header, row, _, title, task, error, frame = client_cli.ok("queue").splitlines()
+    assert (header.split(), row.split()) == (CELERY_COLUMNS, [name, "1", "0", "0"])
+    assert "no malformed messages: queue list shows failed tasks" in client_cli.ok("queue", "jobs", name)
     assert ("Celery tasks" in title, "FAILURE" in task, error) == (True, True, "  OSError: no printer")
     assert frame.endswith("in report")
     assert "report[third] args=['eve']" in client_cli.ok("queue", "jobs", name, "--state=waiting")
+
+
+def test_celery_queues_have_their_own_table(client_cli: Cli, client: RaftClient) -> None:
+    fail_celery_task(client_cli.node.address, "no printer")
+    fail_job(client, "celery/queues/broken", "not a message")
+    Queue(client, "app/queues/mail").put(1)
+    # An empty queue whose job numbers are timestamps.
+    client["celery/queues/idle/last"] = client["app/queues/sensor/last"] = 1_800_000_000_000
+    assert [line.split() for line in client_cli.ok("queue").splitlines()[:7]] == [
+        ["QUEUE", "WAITING", "RUNNING", "DELAYED", "FAILED"],
+        ["app/queues/mail", "1", "0", "0", "0"],
+        [],
+        [*CELERY_COLUMNS, "MALFORMED"],
+        ["celery/queues/broken", "0", "0", "0", "1"],
+        ["celery/queues/celery", "1", "0", "0", "0"],
+        ["celery/queues/idle", "0", "0", "0", "0"],
+    ]
+
+
+def test_failed_tasks_are_listed_in_any_json_layout(client_cli: Cli, client: RaftClient) -> None:
+    error = {"exc_type": "OSError", "exc_message": ["full"]}
+    layouts = {
+        "default": json.dumps,
+        "compact": lambda meta: json.dumps(meta, separators=(",", ":")),
+        "indented": lambda meta: json.dumps(meta, indent=8),
+        "sorted": lambda meta: json.dumps(meta, sort_keys=True),
+        "bytes": lambda meta: json.dumps(meta).encode(),
+        "long": lambda meta: json.dumps({**meta, "traceback": "\\" * 100_000}),
+        **{f"escapes{n}": lambda meta, n=n: json.dumps({"x" * n + '"' * 20: 1, **meta}) for n in range(4)},
+    }
+    for status in ("FAILURE", "SUCCESS", "FAILURES"):
+        meta = {"status": status, "result": error}
+        for name, encode in {**layouts, "pickle": pickle.dumps}.items():
+            client[f"celery/results/celery-task-meta-{name}-{status}"] = encode(meta)
+    client["celery/results/celery-task-meta-nested"] = json.dumps({"result": {"status": "FAILURE"}})
+    client["order"] = json.dumps({"status": "FAILURE", "result": error})
+    tasks = {task["id"]: task["error"] for task in client_cli.json("queue")["failed_tasks"]}
+    assert list(tasks) == [f"{name}-FAILURE" for name in reversed(layouts)]
+    assert tasks["sorted-FAILURE"] == tasks["bytes-FAILURE"] == 'OSError: ["full"]'
+
+
+def test_the_endpoints_may_be_the_url_of_an_adapter(client_cli: Cli) -> None:
+    address = client_cli.node.address
+    for url in (f"raft://{address}", f"raft://{address}/,{address}", f"raft://{address};raft://{address}"):
+        assert run_client(url, "queue").out.startswith("QUEUE")
+    assert raft_server("client", "queue", env={"RAFT_ENDPOINTS": f"raft://{address}"}).code == 0
 
 
 @pytest.mark.full

@@ -14,6 +14,7 @@ from raft_py import QueueCounts, RaftClient
 CLUSTER_ARGUMENTS = LONG_ELECTION_TIMEOUTS
 DASHBOARD_VIEW = "queues"
 MARKUP = "<img src=x onerror=alert(1)>&amp;"
+CELERY_COLUMNS = ["Celery queue", "Waiting", "Unacknowledged", "Delayed"]
 expect.set_options(timeout=TIMEOUT_MS)
 
 
@@ -37,7 +38,10 @@ def test_failures_and_pages_of_jobs(
         queue.put(n)
     fail_celery_task(shared_cluster[0].address, MARKUP)
     dashboard = open_dashboard(shared_cluster[1], size=size, theme=theme)
-    expect(dashboard.find("#queue-rows th")).to_have_text([MARKUP, "celery/queues/celery"])
+    expect(dashboard.find("#queue-rows th")).to_have_text([MARKUP])
+    celery = dashboard.page.get_by_role("table", name="Celery queues")
+    expect(celery.get_by_role("columnheader")).to_have_text(CELERY_COLUMNS)
+    expect(celery.get_by_role("link")).to_have_text(["1", "0", "0"])
     expect(dashboard.find(".jobs .exception")).to_have_text([f"OSError: {MARKUP}", f"ValueError: {MARKUP}"])
     expect(dashboard.find("#job-rows pre")).to_contain_text(MARKUP)
     dashboard.find("#task-rows summary").press("Enter")
@@ -46,7 +50,7 @@ def test_failures_and_pages_of_jobs(
     assert_accessible(dashboard.page)
     dashboard.screenshot(f"view-queues-{size[0]}", whole=True)
     dashboard.find("#queue-prefix").fill("<")
-    expect(dashboard.find("#queue-rows th")).to_have_text([MARKUP])
+    expect(dashboard.find("#queue-list tbody th")).to_have_text([MARKUP])
     dashboard.page.get_by_role("link", name="51 waiting").press("Enter")
     expect(dashboard.find("#job-rows li")).to_have_count(50)
     assert_fits(dashboard.page)
@@ -55,6 +59,18 @@ def test_failures_and_pages_of_jobs(
     expect(dashboard.find("#job-rows pre")).to_have_text(["50"])
     dashboard.find("#job-rows a").press("Enter")
     expect(dashboard.find("#value")).to_have_value("50")
+
+
+def test_malformed_messages_get_a_column(
+    shared_cluster: Cluster, client: RaftClient, open_dashboard: OpenDashboard
+) -> None:
+    fail_celery_task(shared_cluster[0].address, "no printer")
+    fail_job(client, "celery/queues/broken", "not a message")
+    dashboard = open_dashboard(shared_cluster[0], size=NARROW)
+    expect(dashboard.page.get_by_role("columnheader")).to_have_text([*CELERY_COLUMNS, "Malformed"])
+    assert_fits(dashboard.page)
+    dashboard.page.get_by_role("link", name="1 malformed").click()
+    expect(dashboard.find("#jobs-title")).to_have_text("celery/queues/broken: malformed messages")
 
 
 def test_retry_and_discard_by_keyboard(

@@ -30,4 +30,6 @@ def fail_celery_task(address: str, reason: str, prefix: str | None = None) -> No
 
         report.apply(["ann"])
         report.apply(["bob"])
-        report.apply_async(["eve"], task_id="third")
+        # A pooled connection would not declare the queue again after a test has emptied the store.
+        with app.connection_for_write() as connection:
+            report.apply_async(["eve"], task_id="third", connection=connection)

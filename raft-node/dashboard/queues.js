@@ -8,6 +8,10 @@ import { visible, visibleJson, visibleKey, visibleLines } from "./values.js";
 
 const MAX_POLL_MS = 30_000;
 const STATES = ["waiting", "running", "delayed", "failed"];
+/** Celery acknowledges a task when it starts, and only malformed messages become failed jobs. */
+const CELERY_STATES = { running: "unacknowledged", failed: "malformed" };
+
+const stateName = (state, isCelery) => (isCelery ? CELERY_STATES[state] : null) ?? state;
 
 /**
  * @typedef {{ queue: string, id: string, key: string, revision: number, preview: string, error: string | null }} Job
@@ -35,10 +39,27 @@ function showRows(list, items, makeRow, idOf = JSON.stringify) {
   while (list.children.length > ids.length) list.lastChild.remove();
 }
 
-/** @param {{ name: string }} queue */
-function queueRow({ name }) {
-  const cell = (state) => h("td", {}, h("a", { href: linkTo("queues", { queue: name, state }), "data-state": state }));
+/** @param {{ name: string, celery?: boolean }} queue */
+function queueRow({ name, celery }) {
+  const cell = (state) => h("td", {}, h("a", { href: linkTo("queues", { queue: name, state }), "data-state": state, "data-label": stateName(state, celery) }));
   return h("tr", {}, h("th", { scope: "row" }, h("code", {}, ...isolated(visibleKey(name)))), ...STATES.map(cell));
+}
+
+/**
+ * @param {HTMLElement} rows The body of a table.
+ * @param {object[]} queues
+ * @param {boolean} showsFailed Whether to display the last column.
+ */
+function showCounts(rows, queues, showsFailed) {
+  showRows(rows, queues, queueRow, (queue) => queue.name);
+  for (const [at, queue] of queues.entries()) {
+    for (const link of rows.children[at].querySelectorAll("a")) {
+      text(link, number(queue[link.dataset.state]));
+      attribute(link, "aria-label", `${link.textContent} ${link.dataset.label} in ${visibleKey(queue.name)}`);
+    }
+  }
+  for (const row of rows.parentElement.rows) hidden(row.lastElementChild, !showsFailed);
+  hidden(rows.parentElement, queues.length === 0);
 }
 
 /** @param {Task} task */
@@ -86,16 +107,9 @@ export class Queues {
 
   /** @param {{ queues: object[], more: boolean, failed_jobs: Job[], failed_tasks: Task[] }} listing */
   #showQueues({ queues, more, failed_jobs: jobs, failed_tasks: tasks }) {
-    const rows = byId("queue-rows");
-    showRows(rows, queues, queueRow, (queue) => queue.name);
-    for (const [at, queue] of queues.entries()) {
-      for (const link of rows.children[at].querySelectorAll("a")) {
-        const { state } = link.dataset;
-        text(link, number(queue[state]));
-        attribute(link, "aria-label", `${link.textContent} ${state} in ${visibleKey(queue.name)}`);
-      }
-    }
-    hidden(rows.parentElement, queues.length === 0);
+    const celery = queues.filter((queue) => queue.celery);
+    showCounts(byId("queue-rows"), queues.filter((queue) => !queue.celery), true);
+    showCounts(byId("celery-rows"), celery, celery.some((queue) => queue.failed > 0));
     hidden(byId("no-queues"), queues.length > 0);
     text(byId("queues-scope"), more ? "There are more queues: filter by name" : "");
     showRows(byId("task-rows"), tasks, taskRow);
@@ -103,8 +117,9 @@ export class Queues {
     this.#showJobs({ jobs, after: null });
   }
 
-  /** @param {{ jobs: Job[], after: string | null }} page */
-  #showJobs({ jobs, after }) {
+  /** @param {{ jobs: Job[], after: string | null, celery?: boolean }} page */
+  #showJobs({ jobs, after, celery }) {
+    if (celery) fill(byId("jobs-title"), `${visibleKey(this.#page.queue)}: ${stateName(this.#page.state, true)} messages`, isolated);
     showRows(byId("job-rows"), jobs, (job) => this.#jobRow(job));
     hidden(byId("job-list"), this.#page === null && jobs.length === 0 && byId("job-outcome").textContent === "");
     hidden(byId("no-jobs"), jobs.length > 0);

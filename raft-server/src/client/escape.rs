@@ -30,11 +30,10 @@ fn quoted_if(key: &str, is_unclear: bool) -> Cow<'_, str> {
 /// Returns JSON on one line. It has the same meaning.
 pub(super) fn json(text: &str) -> String {
     // Within strings, JSON has no plain line breaks and tabs.
-    let text = text.replace(['\n', '\r', '\t'], " ");
-    escaped(&text, |_| false).into_owned()
+    cell(&text.replace(['\n', '\r', '\t'], " "))
 }
 
-/// Returns text for a cell of a table.
+/// Returns text on one line, as for a cell of a table.
 pub(super) fn cell(text: &str) -> String {
     escaped(text, |_| false).into_owned()
 }

@@ -12,7 +12,7 @@ use super::args::OutputFormat;
 use super::stdio::print;
 use super::{escape, format};
 use crate::failure::Failure;
-use crate::text_table::format_table;
+use crate::text_table::align_columns;
 
 /// The subcommands of `client queue`.
 #[derive(Debug, Subcommand)]
@@ -93,10 +93,31 @@ fn rows(list: &Json) -> impl Iterator<Item = &Json> {
     list.as_array().into_iter().flatten()
 }
 
+/// Names a state. Celery acknowledges a task when it starts, and only malformed messages become failed jobs.
+fn state_name(state: &str, is_celery: bool) -> &str {
+    match state {
+        "running" if is_celery => "unacknowledged",
+        "failed" if is_celery => "malformed",
+        _ => state,
+    }
+}
+
+fn table(queues: &[&Json], is_celery: bool) -> String {
+    let mut fields = vec!["name", "waiting", "running", "delayed"];
+    fields.extend((!is_celery || queues.iter().any(|queue| queue["failed"] != 0)).then_some("failed"));
+    let header = ["queue"].iter().chain(&fields[1..]).map(|it| state_name(it, is_celery).to_uppercase());
+    let mut lines: Vec<Vec<String>> = vec![header.collect()];
+    lines.extend(queues.iter().map(|queue| fields.iter().map(|it| field(&queue[*it])).collect()));
+    align_columns(&lines)
+}
+
 fn overview(listing: &Json) -> String {
-    let row = |queue: &Json| ["name", "waiting", "running", "delayed", "failed"].map(|it| field(&queue[it]));
-    let header = ["QUEUE", "WAITING", "RUNNING", "DELAYED", "FAILED"];
-    let mut text = format_table(header, rows(&listing["queues"]).map(row));
+    let (celery, others): (Vec<_>, Vec<_>) = rows(&listing["queues"]).partition(|it| it["celery"] == true);
+    let mut text = match (celery.is_empty(), others.is_empty()) {
+        (true, _) => table(&others, false),
+        (false, true) => table(&celery, true),
+        (false, false) => format!("{}\n{}", table(&others, false), table(&celery, true)),
+    };
     if listing["more"] == true {
         text += "There are more queues: use queue list PREFIX\n";
     }
@@ -122,8 +143,8 @@ fn task_text(task: &Json) -> String {
     // The first exception of a chain is the cause. Celery's own `Retry` follows it.
     let cause = task["traceback"].as_str().unwrap_or_default().lines().take_while(|line| !line.is_empty());
     let frame = cause.filter(|line| line.starts_with("  File ")).last();
-    let frame = frame.map(|line| escape::json(line) + "\n").unwrap_or_default();
-    format!("{}\n  {}\n{frame}", escape::json(&facts.join("  ")), field(&task["error"]))
+    let frame = frame.map(|line| escape::cell(line) + "\n").unwrap_or_default();
+    format!("{}\n  {}\n{frame}", escape::cell(&facts.join("  ")), field(&task["error"]))
 }
 
 async fn jobs(
@@ -142,7 +163,12 @@ async fn jobs(
         let name = escape::word(queue);
         let missing = || Failure::general(format!("there is no queue {name}: queue list shows the names"));
         store.get(&format!("{queue}{LAST}")).await?.ok_or_else(missing)?;
-        text = format!("{name} has no {state} jobs");
+        text = match page["celery"] == true {
+            true => {
+                format!("{name} has no {} messages: queue list shows failed tasks", state_name(state, true))
+            }
+            false => format!("{name} has no {state} jobs"),
+        };
     }
     Ok((text, page))
 }

@@ -40,6 +40,9 @@ pub(super) struct QueueListing {
 #[derive(Serialize, ToSchema)]
 struct QueueCounts {
     name: String,
+    /// Whether it is a queue of Celery. `running` then counts the unacknowledged tasks, which by default
+    /// have not started, and `failed` counts only malformed messages.
+    celery: bool,
     waiting: u64,
     running: u64,
     delayed: u64,
@@ -50,6 +53,8 @@ struct QueueCounts {
 #[derive(Serialize, ToSchema)]
 pub(super) struct JobListing {
     jobs: Vec<Job>,
+    /// Whether it is a queue of Celery.
+    celery: bool,
     /// If more follows: the `after` of the next page.
     after: Option<String>,
 }
@@ -77,7 +82,9 @@ impl Discovery {
     async fn search(&mut self, reader: Reader<'_>, prefix: &str) -> Result<(), RequestError> {
         let mut scan = reader.scan(prefix.to_owned(), None);
         while scan.fill().await? {
-            scan.batch.drain(..).for_each(|(key, value)| self.add(prefix, key.as_str(), &value));
+            while let Some((key, value)) = scan.batch.pop_front() {
+                self.add(reader, prefix, key.as_str(), &value).await?;
+            }
             // Skip the rest of a backlog.
             if let Some((queue, folder, _)) = scan.after.as_deref().and_then(split_key)
                 && folder != FAILED
@@ -88,7 +95,13 @@ impl Discovery {
         Ok(())
     }
 
-    fn add(&mut self, prefix: &str, key: &str, value: &Excerpt) {
+    async fn add(
+        &mut self,
+        reader: Reader<'_>,
+        prefix: &str,
+        key: &str,
+        value: &Excerpt,
+    ) -> Result<(), RequestError> {
         let add_failure = |latest: &mut BTreeSet<_>| {
             latest.insert((value.revision, key.to_owned()));
             if latest.len() > MAX_FAILURES {
@@ -97,16 +110,19 @@ impl Discovery {
         };
         let (name, folder) = match (split_key(key), key.strip_suffix(LAST)) {
             (Some((name, folder @ (ITEMS | FAILED), _)), _) => (name, folder),
-            // An empty queue has only its counter, to which each write has added 1.
+            // An empty queue has only its counter, to which each write has added 1. Celery skips numbers.
             (_, Some(name)) if parse(&value.start) == Some(value.version) => (name, LAST),
-            _ if FailedTask::identify(key, &value.start).is_some() => {
-                return add_failure(&mut self.failed_tasks);
+            (_, Some(name)) if is_celery_queue(reader, name).await => (name, LAST),
+            _ => {
+                if FailedTask::is_at(reader, key, &value.start).await? {
+                    add_failure(&mut self.failed_tasks);
+                }
+                return Ok(());
             }
-            _ => return,
         };
         // The prefix must cover all keys of the queue.
         if prefix.len() > name.len() + 1 {
-            return;
+            return Ok(());
         }
         if folder == FAILED {
             add_failure(&mut self.failed_jobs);
@@ -115,7 +131,17 @@ impl Discovery {
         if self.names.len() > MAX_QUEUES + 1 {
             self.names.pop_last();
         }
+        Ok(())
     }
+}
+
+/// Celery keeps a queue at `PREFIXqueues/NAME`, and the bindings of its queues at `PREFIXbindings/`. A caller
+/// that may not read those sees a plain job queue.
+async fn is_celery_queue(reader: Reader<'_>, queue: &str) -> bool {
+    let Some(prefix) = queue.rsplit_once('/').and_then(|(folder, _)| folder.strip_suffix("queues")) else {
+        return false;
+    };
+    reader.count(&format!("{prefix}bindings/")).await.is_ok_and(|count| count > 0)
 }
 
 /// `GET /api/queues`.
@@ -150,7 +176,7 @@ async fn count(reader: Reader<'_>, name: String) -> Result<QueueCounts, RequestE
     visit_items(reader, &name, None, false, add).await?;
     let waiting = reader.count(&format!("{name}{ITEMS}")).await?.saturating_sub(running + delayed);
     let failed = reader.count(&format!("{name}{FAILED}")).await?;
-    Ok(QueueCounts { name, waiting, running, delayed, failed })
+    Ok(QueueCounts { celery: is_celery_queue(reader, &name).await, name, waiting, running, delayed, failed })
 }
 
 /// `GET /api/queues/jobs`.
@@ -175,8 +201,8 @@ pub(super) async fn jobs(JsonRequest { node, query, .. }: JsonRequest<'_>) -> Js
         visit_items(reader, queue, after, query.job_state == JobState::Waiting, add).await?;
         ITEMS
     };
-    let mut page =
-        JobListing { jobs: Vec::new(), after: (ids.len() > limit).then(|| ids[limit - 1].clone()) };
+    let after = (ids.len() > limit).then(|| ids[limit - 1].clone());
+    let mut page = JobListing { jobs: Vec::new(), celery: is_celery_queue(reader, queue).await, after };
     for id in ids.iter().take(limit) {
         page.jobs.extend(Job::read(reader, (queue, folder, id)).await?);
     }

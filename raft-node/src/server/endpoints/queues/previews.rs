@@ -13,6 +13,9 @@ use crate::api::value::{BytesAs, to_json};
 
 const MAX_CHARACTERS: usize = 1000;
 const MAX_TRACEBACK_BYTES: usize = 8192;
+/// In the key of a result, Celery puts this before the task's ID.
+const RESULT_PREFIX: &str = "celery-task-meta-";
+const FAILED_STATES: [&str; 2] = ["FAILURE", "RETRY"];
 
 /// A job of a queue.
 #[derive(Serialize, ToSchema)]
@@ -68,21 +71,25 @@ pub(super) struct FailedTask {
 }
 
 impl FailedTask {
-    /// Returns the ID and the status, if a key and the beginning of its value are those of such a result.
-    pub(super) fn identify<'a>(key: &'a str, start: &Value) -> Option<(&'a str, &'static str)> {
-        let Value::Json(text) = start else { return None };
-        let rest = text.strip_prefix(br#""{\"status\": \""#)?;
-        let status = ["FAILURE", "RETRY"].into_iter().find(|status| {
-            rest.strip_prefix(status.as_bytes()).is_some_and(|end| end.starts_with(b"\\\""))
-        })?;
-        Some((key.split_once("celery-task-meta-")?.1, status))
+    /// Whether a key has such a result. Reads more than the `start` of its value only if the result is JSON,
+    /// and its first field is not the status.
+    pub(super) async fn is_at(reader: Reader<'_>, key: &str, start: &Value) -> Result<bool, RequestError> {
+        let Some(start) = key.contains(RESULT_PREFIX).then(|| document_start(start)).flatten() else {
+            return Ok(false);
+        };
+        match first_status(&start) {
+            Some(status) => Ok(FAILED_STATES.contains(&status.as_str())),
+            None => Ok(FailedTask::read(reader, key).await?.is_some()),
+        }
     }
 
     pub(super) async fn read(reader: Reader<'_>, key: &str) -> Result<Option<FailedTask>, RequestError> {
         let Some(value) = reader.get(key).await? else { return Ok(None) };
-        let Some((id, status)) = FailedTask::identify(key, &value.start) else { return Ok(None) };
         let result = celery_document(&value.start).unwrap_or_default();
         let text = |field: &str| result[field].as_str().map(str::to_owned);
+        let status = text("status").or_else(|| first_status(&document_start(&value.start)?));
+        let status = FAILED_STATES.into_iter().find(|failed| status.as_deref() == Some(*failed));
+        let (Some(status), Some((_, id))) = (status, key.split_once(RESULT_PREFIX)) else { return Ok(None) };
         let end = |mut all: String| {
             all.split_off(all.ceil_char_boundary(all.len().saturating_sub(MAX_TRACEBACK_BYTES)))
         };
@@ -103,9 +110,31 @@ pub(super) fn parse<T: DeserializeOwned>(value: &Value) -> Option<T> {
     serde_json::from_slice(text).ok()
 }
 
-/// Celery's messages and results are strings that contain JSON.
+/// Celery's messages and results contain JSON, as a string or as bytes.
 fn celery_document(value: &Value) -> Option<Json> {
-    serde_json::from_str(&parse::<String>(value)?).ok()
+    match value {
+        Value::Json(_) => serde_json::from_str(&parse::<String>(value)?).ok(),
+        Value::Bytes(data) => serde_json::from_slice(data).ok(),
+    }
+}
+
+/// Returns such a document up to its first comma, even if its end is missing. `None` unless it is an object.
+fn document_start(value: &Value) -> Option<String> {
+    let (Value::Json(data) | Value::Bytes(data)) = value;
+    let start = String::from_utf8_lossy(data.split(|byte| *byte == b',').next()?);
+    let start = match value {
+        // The string may end within an escape sequence, which has up to twelve characters.
+        Value::Json(_) => (0..12).find_map(|cut| {
+            serde_json::from_str(&format!("{}\"", start.get(..start.len().checked_sub(cut)?)?)).ok()
+        })?,
+        Value::Bytes(_) => start.into_owned(),
+    };
+    start.trim_start().starts_with('{').then_some(start)
+}
+
+/// Returns the status, if that is the field in the result of [`document_start`].
+fn first_status(start: &str) -> Option<String> {
+    serde_json::from_str::<Json>(&format!("{start}}}")).ok()?["status"].as_str().map(str::to_owned)
 }
 
 fn celery_call(message: &Value) -> Option<String> {

@@ -11,7 +11,7 @@ use crate::node::{Consistency, ListRequest, Node, ReadOptions};
 use crate::server::http::query::JobState;
 
 const BATCH_KEYS: u32 = 1024;
-/// How much of each value a scan reads. It suffices for a counter, a claim and the status of a Celery task.
+/// How much of each value a scan reads. It suffices for a counter, a claim and usually a task's status.
 const SCAN_BYTES: u32 = 32;
 /// How much of a single value is read.
 const VALUE_BYTES: u32 = 128 << 10;
