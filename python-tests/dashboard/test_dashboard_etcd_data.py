@@ -1,6 +1,7 @@
 """The dashboard with the data of etcd clients, whose keys and values are bytes."""
 
 import json
+import pickle
 import random
 from collections.abc import Iterator
 
@@ -49,6 +50,8 @@ def test_bytes_are_displayed_by_content(
         "json": (b'{"a":1.0}\n', '{"a":1.0}', "JSON, 10 bytes"),
         "large": (large, '{"k": "xéé', "JSON, 3.9 KiB"),
         "not-json": (b"[section]", "[section]", "text, 9 bytes"),
+        "pickle": (b"\xff" * 8 + pickle.dumps("hello", 5), r"\x8c\x05hello\x94.", "28 bytes"),
+        "pickle-utf8": (pickle.dumps("größe\\\u202e", 5), r"größe\x5c\u202e\x94.", "26 bytes"),
         "pod": (etcd_data.kubernetes_object("v1", "Pod"), "Kubernetes Pod (v1)", "protobuf, 116 bytes"),
         "text": ("<b>é\u202e".encode(), "<b>é\\u202e", "text, 8 bytes"),
     }

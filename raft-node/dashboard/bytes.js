@@ -8,6 +8,15 @@ const JSON_START = /^\s*(\{\s*["}]|\[)/;
 const KUBERNETES_MAGIC = "k8s\0";
 /** The protobuf tags of fields 1 and 2, both length-delimited. */
 const FIELD_TAGS = ["\n", "\u0012"];
+/** A multi-byte character of UTF-8, or a single byte that needs an escape. */
+const SPECIAL = /[\xc2-\xdf][\x80-\xbf]|(?!\xe0[\x80-\x9f]|\xed[\xa0-\xbf])[\xe0-\xef][\x80-\xbf]{2}|(?!\xf0[\x80-\x8f]|\xf4[\x90-\xbf])[\xf0-\xf4][\x80-\xbf]{3}|[^\t\n\r -[\]-~]/g;
+/** Text is a run of at least this many printable characters, as for `strings`. */
+const MIN_RUN = 4;
+/** The share of text from which bytes are displayed as text. A cached word has 18%, and random data about 7%. */
+const MIN_TEXT_SHARE = 1 / 6;
+/** The start of a value that decides this. A listing has no more. */
+const SAMPLE_BYTES = 1024;
+const HEX = Array.from({ length: 256 }, (_, byte) => byte.toString(16).padStart(2, "0"));
 
 /**
  * @param {Uint8Array} data
@@ -33,6 +42,18 @@ function decodeText(base64, isComplete) {
   } catch {
     return null;
   }
+}
+
+/**
+ * @param {string} base64 Bytes that are not valid text, such as a pickle.
+ * @returns {string} The bytes for display: with `\xNN` escapes if they contain enough text, and otherwise in Base64.
+ */
+export function readableBinary(base64) {
+  const decode = (character) => decodeURIComponent(Array.from(character, (byte) => `%${HEX[byte.charCodeAt(0)]}`).join(""));
+  const escaped = (binary) => binary.replace(SPECIAL, (bytes) => (bytes.length > 1 ? decode(bytes) : `\\x${HEX[bytes.charCodeAt(0)]}`));
+  const start = atob(base64).slice(0, SAMPLE_BYTES);
+  const runs = escaped(start).split(/\\x../).filter((run) => run.length >= MIN_RUN);
+  return runs.join("").length >= MIN_TEXT_SHARE * start.length ? escaped(atob(base64)) : base64;
 }
 
 /**

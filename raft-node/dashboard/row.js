@@ -3,7 +3,7 @@
 // A row stays the same element while its value changes, so that focus, selection and an armed button stay where they
 // are. A key that was deleted here keeps its row, which offers it back: nothing moves under the pointer.
 
-import { contentOf } from "./bytes.js";
+import { contentOf, readableBinary } from "./bytes.js";
 import { quoted } from "./changes.js";
 import { attribute, byId, bytes, h, hidden, isolated, number, text } from "./dom.js";
 import { isSecondClick, Outcomes, paragraphs } from "./outcome.js";
@@ -36,7 +36,7 @@ export function previewOf({ start, length, bytes: isBytes }) {
   const isWhole = base64Size(start) >= length;
   const { format, text: source, summary } = contentOf(start, isWhole);
   const type = (summary === null ? FORMAT_NAMES[format] : "protobuf, ") + bytes(length);
-  const shown = summary ?? visibleLines(format === "json" ? source.trimEnd() : source);
+  const shown = summary ?? visibleLines(format === "base64" ? readableBinary(source) : format === "json" ? source.trimEnd() : source);
   return { kind: "bytes", type, source, shown, isWhole: isWhole && summary === null, hasParts: format === "json" };
 }
 

@@ -1,7 +1,7 @@
 // Values as they are: the text of JSON is shown and sent unchanged, because reading it with JavaScript's
 // numbers would turn 1.0 into 1 and lose digits.
 
-import { contentOf, toBase64 } from "./bytes.js";
+import { contentOf, readableBinary, toBase64 } from "./bytes.js";
 
 const BYTES = /^\{\s*"\$base64"\s*:\s*"([A-Za-z0-9+/]*={0,2})"\s*\}$/;
 
@@ -96,7 +96,9 @@ export function visibleJson(json) {
  */
 export function displayed(json) {
   const { kind, base64 } = kindOf(json);
-  return kind === "bytes" ? visibleLines(contentOf(base64).text) : visibleJson(json);
+  if (kind !== "bytes") return visibleJson(json);
+  const { format, text } = contentOf(base64);
+  return visibleLines(format === "base64" ? readableBinary(text) : text);
 }
 
 /** The beginning of a text, with no character cut in two. */
