@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use raft_node::client::{Client, Consistency, Item};
+use raft_node::store::{Store, Value};
 use raft_node::value::string_to_json;
 
 use super::format;
@@ -29,28 +30,29 @@ const TYPES: [(&str, &str); 7] = [
 /// When no endpoint responds, a call fails, or a result is not what was written.
 pub(super) async fn run(client: &Client, timeout: Duration) -> Result<(), Failure> {
     let nodes = connect_to_each(client, timeout).await?;
-    let result = show_all(client, &nodes).await;
+    let store = &client.store();
+    let result = show_all(store, &nodes).await;
     if result.is_err() {
         // Report the first error. If this cannot delete the keys, the next run will.
-        for key in client.keys(PREFIX).await.unwrap_or_default() {
-            let _ = client.delete(&key).await;
+        for key in store.keys(PREFIX).await.unwrap_or_default() {
+            let _ = store.delete(&key).await;
         }
         return result;
     }
     print_line("\nAll results were as expected. The demo has deleted its keys.")
 }
 
-async fn show_all(client: &Client, nodes: &[SingleNodeClient]) -> Result<(), Failure> {
-    types(client).await?;
+async fn show_all(store: &Store, nodes: &[SingleNodeClient]) -> Result<(), Failure> {
+    types(store).await?;
     through_each(nodes).await?;
-    freshness(client, nodes).await?;
-    deletion(client).await
+    freshness(store, nodes).await?;
+    deletion(store).await
 }
 
 /// A client for a single node.
 struct SingleNodeClient {
     name: String,
-    client: Client,
+    store: Store,
 }
 
 fn print_line(line: &str) -> Result<(), Failure> {
@@ -71,8 +73,8 @@ async fn connect_to_each(client: &Client, timeout: Duration) -> Result<Vec<Singl
     for view in views {
         match view.status {
             Ok(status) => {
-                let client = client.only(&view.endpoint)?.with_timeout(timeout);
-                nodes.push(SingleNodeClient { name: status.node_id, client });
+                let store = client.only(&view.endpoint)?.with_timeout(timeout).store();
+                nodes.push(SingleNodeClient { name: status.node_id, store });
             }
             Err(error) => last_error = Some(error),
         }
@@ -83,18 +85,18 @@ async fn connect_to_each(client: &Client, timeout: Duration) -> Result<Vec<Singl
     }
 }
 
-async fn types(client: &Client) -> Result<(), Failure> {
+async fn types(store: &Store) -> Result<(), Failure> {
     print_line("\n2. A value keeps its type\n")?;
     for (name, json) in TYPES {
         let key = key(name);
-        let revision = client.set(&key, json).await?.revision;
-        expect(&key, client.get(&key).await?.as_ref(), Some(json))?;
+        let revision = store.set(&key, Value::Json(json.into())).await?.revision;
+        expect(&key, store.get(&key).await?.as_ref(), Some(json))?;
         print_line(&format!("   set and got  {key:<26} {json}  (revision {revision})"))?;
     }
     let key = key("bytes");
-    client.set_bytes(&key, vec![0u8, 1, 254, 255]).await?;
+    store.set(&key, vec![0u8, 1, 254, 255]).await?;
     let json = r#"{"$base64":"AAH+/w=="}"#;
-    expect(&key, client.get(&key).await?.as_ref(), Some(json))?;
+    expect(&key, store.get(&key).await?.as_ref(), Some(json))?;
     print_line(&format!("   set and got  {key:<26} 4 bytes that are not text"))
 }
 
@@ -103,10 +105,10 @@ async fn through_each(nodes: &[SingleNodeClient]) -> Result<(), Failure> {
     for writer in nodes {
         let key = key(&format!("from_{}", writer.name));
         let json = string_to_json(&format!("hello from {}", writer.name));
-        writer.client.set(&key, &json).await?;
+        writer.store.set(&key, Value::Json(json.clone().into())).await?;
         let mut readers = Vec::new();
         for reader in nodes {
-            expect(&key, reader.client.get(&key).await?.as_ref(), Some(&json))?;
+            expect(&key, reader.store.get(&key).await?.as_ref(), Some(&json))?;
             readers.push(reader.name.as_str());
         }
         print_line(&format!("   set through {}: {json}; got through {}", writer.name, readers.join(", ")))?;
@@ -114,14 +116,14 @@ async fn through_each(nodes: &[SingleNodeClient]) -> Result<(), Failure> {
     Ok(())
 }
 
-async fn freshness(client: &Client, nodes: &[SingleNodeClient]) -> Result<(), Failure> {
+async fn freshness(store: &Store, nodes: &[SingleNodeClient]) -> Result<(), Failure> {
     print_line("\n4. Reads are linearizable, unless you ask for stale ones\n")?;
     let key = key("counter");
     for round in ["1", "2", "3"] {
-        client.set(&key, round).await?;
+        store.set(&key, Value::Json(round.into())).await?;
         for node in nodes {
-            let stale = node.client.with_consistency(Consistency::Stale).get(&key).await?;
-            let fresh = node.client.get(&key).await?;
+            let stale = node.store.with_consistency(Consistency::Stale).get(&key).await?;
+            let fresh = node.store.get(&key).await?;
             expect(&key, fresh.as_ref(), Some(round))?;
             let stale = stale.map_or("nothing yet".to_owned(), |item| format::as_json(&item.value));
             print_line(&format!(
@@ -133,11 +135,11 @@ async fn freshness(client: &Client, nodes: &[SingleNodeClient]) -> Result<(), Fa
     Ok(())
 }
 
-async fn deletion(client: &Client) -> Result<(), Failure> {
+async fn deletion(store: &Store) -> Result<(), Failure> {
     print_line("\n5. Delete\n")?;
-    for key in client.keys(PREFIX).await? {
-        client.delete(&key).await?;
-        expect(&key, client.get(&key).await?.as_ref(), None)?;
+    for key in store.keys(PREFIX).await? {
+        store.delete(&key).await?;
+        expect(&key, store.get(&key).await?.as_ref(), None)?;
         print_line(&format!("   deleted      {key:<26} and no longer found"))?;
     }
     Ok(())

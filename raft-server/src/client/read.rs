@@ -3,7 +3,6 @@
 use std::io::IsTerminal as _;
 
 use raft_node::FailureCode;
-use raft_node::client::Client;
 use raft_node::machine::Bytes;
 use raft_node::rows::row_or_null;
 use raft_node::store::{self, Item, KeyValue, Range, Store};
@@ -87,18 +86,18 @@ pub(super) async fn list_values(
 
 /// Prints the keys with a prefix.
 pub(super) async fn list_keys(
-    client: &Client,
+    store: &Store,
     prefix: &str,
     at: RevisionArg,
     output: OutputFormat,
 ) -> Result<(), Failure> {
     let mut pages = Pages::latest(at.apply(Range::new(store::prefix(prefix)).keys_only()));
     let mut keys: Vec<Bytes> = Vec::new();
-    while let Some(page) = pages.next(&client.store()).await.transpose() {
+    while let Some(page) = pages.next(store).await.transpose() {
         match page {
             // Release 0.1.0 has no ranges.
             Err(failure) if failure.code == FailureCode::BadRequest && at.revision.is_none() => {
-                keys = client.keys(prefix).await?.into_iter().map(Into::into).collect();
+                keys = store.keys(prefix).await?.into_iter().map(Into::into).collect();
             }
             page => keys.extend(page?.items.into_iter().map(|item| item.key)),
         }

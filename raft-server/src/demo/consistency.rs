@@ -57,7 +57,7 @@ async fn linearizable(nodes: &[DemoNode], console: &Console) -> Result<(), Failu
             let key = format!("through/{name}");
             let json = value.to_string();
             let began = Instant::now();
-            client.set(&key, &json).await?;
+            client.store().set(&key, value).await?;
             sets.push(began.elapsed());
             for reader in nodes {
                 let began = Instant::now();
@@ -77,7 +77,7 @@ async fn linearizable(nodes: &[DemoNode], console: &Console) -> Result<(), Failu
 
 /// Checks that a linearizable read through a server returns this JSON.
 async fn expect_value(reader: &DemoNode, key: &str, json: &str) -> Result<(), Failure> {
-    let item = reader.client.get(key).await?;
+    let item = reader.client.store().get(key).await?;
     let read = item.map(|item| raft_node::value::to_json(&item.value, Default::default()));
     match read.as_deref().unwrap_or("nothing") {
         read if read == json => Ok(()),
@@ -99,7 +99,7 @@ async fn isolate(
     proxies: &PartitionProxies,
     console: &Console,
 ) -> Result<PartitionOutcome, Failure> {
-    nodes[0].client.set(KEY, "100").await?;
+    nodes[0].client.store().set(KEY, 100).await?;
     let old = agreement(nodes, &[0, 1, 2]).await?;
     let majority: Vec<usize> = (0..nodes.len()).filter(|n| *n != old.node).collect();
     let isolated = &nodes[old.node];
@@ -173,7 +173,7 @@ async fn majority_continues(
     first: &DemoNode,
     second: &DemoNode,
 ) -> Result<(), Failure> {
-    first.client.set(KEY, "300").await?;
+    first.client.store().set(KEY, 300).await?;
     console.line(&format!("   set {KEY} = 300 through {}: acknowledged", first.name))?;
     for node in [first, second] {
         expect_value(node, KEY, "300").await?;
@@ -244,7 +244,7 @@ async fn healed(
         nodes[leader.node].name,
         ms(follows)
     ))?;
-    let revived = nodes[0].client.set("after/healing", "true").await?.revision.0;
+    let revived = nodes[0].client.store().set("after/healing", true).await?.revision.0;
     let what = "the same log and store on all three servers";
     eventually(what, async || {
         let mut ends = Vec::new();

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use raft_node::client::{Client, Consistency, ListOptions, Status};
+use raft_node::client::{Client, Consistency, Status};
+use raft_node::store::{self, KeyValue, KeyValueExt as _};
 use raft_node::value::{BytesAs, to_json};
 use tokio::time::{sleep, timeout};
 
@@ -91,17 +92,7 @@ pub(super) async fn store(
     freshness: Consistency,
     prefix: &str,
 ) -> Result<BTreeMap<String, String>, Failure> {
-    let client = client.with_consistency(freshness);
-    let mut options = ListOptions { prefix: prefix.to_owned(), ..ListOptions::default() };
-    let mut found = BTreeMap::new();
-    loop {
-        let page = client.list(&options).await?;
-        options.after = page.entries.last().map(|(key, _)| key.clone());
-        found.extend(page.entries.into_iter().map(|(key, value)| {
-            (key, value.map(|value| to_json(&value, BytesAs::Base64)).unwrap_or_default())
-        }));
-        if !page.more {
-            return Ok(found);
-        }
-    }
+    let found = client.store().with_consistency(freshness).range(store::prefix(prefix)).await?;
+    let json = |item: &KeyValue| item.value.as_ref().map(|value| to_json(value, BytesAs::Base64));
+    Ok(found.items.iter().map(|item| (item.key_str().into_owned(), json(item).unwrap_or_default())).collect())
 }

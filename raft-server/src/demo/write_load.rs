@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use raft_node::client::{Client, ClientError};
+use raft_node::client::Client;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -27,7 +27,7 @@ struct WriteOutcome {
     key: String,
     begun: Instant,
     ended: Instant,
-    result: Result<(), ClientError>,
+    result: Result<(), raft_node::Failure>,
 }
 
 /// The clients, one for each server.
@@ -97,9 +97,7 @@ impl WriteResults {
                 self.acknowledged.push(outcome.key);
                 return true;
             }
-            Err(ClientError::Unknown { .. } | ClientError::Timeout { maybe_happened: true, .. }) => {
-                self.unknown += 1;
-            }
+            Err(failure) if failure.maybe_happened() => self.unknown += 1,
             Err(_) => self.refused += 1,
         }
         false
@@ -124,12 +122,12 @@ async fn write(
         if in_flight.len() >= MAX_IN_FLIGHT {
             continue;
         }
-        let client = client.clone();
+        let store = client.store();
         let sender = sender.clone();
         let key = format!("{PREFIX}{name}/{n}");
         in_flight.spawn(async move {
             let begun = Instant::now();
-            let result = client.set(&key, &n.to_string()).await.map(|_| ());
+            let result = store.set(&key, n).await.map(|_| ());
             // Ignore the error: the demo has ended.
             let _ = sender.send(WriteOutcome { key, begun, ended: Instant::now(), result });
         });

@@ -5,11 +5,13 @@ use std::time::Duration;
 use raft_bench::args::{Args, Operation};
 use raft_bench::load::Caller;
 use raft_bench::values::{ValueGenerator, key};
-use raft_node::client::{Client, ClientConfig, ClientError, ClientTls, Credentials, Value};
+use raft_node::client::{Client, ClientConfig, ClientTls, Credentials};
+use raft_node::store::{Store, Value};
+use raft_node::{Failure, FailureCode};
 
 /// One of the callers that share a client.
 pub(crate) struct RaftCaller {
-    client: Client,
+    store: Store,
     operation: Operation,
     values: ValueGenerator,
 }
@@ -31,7 +33,7 @@ impl RaftCaller {
         let args = args.clone();
         Ok(move |operation, n| {
             let values = ValueGenerator::of_caller(&args, operation, n);
-            RaftCaller { client: client.clone(), operation, values }
+            RaftCaller { store: client.store(), operation, values }
         })
     }
 }
@@ -42,9 +44,9 @@ impl Caller for RaftCaller {
         if self.operation == Operation::Put {
             self.values.renew();
             let value = self.values.value().to_owned();
-            return self.client.set_bytes(&key, value).await.map(drop).map_err(name);
+            return self.store.set(&key, Value::Bytes(value.into())).await.map(drop).map_err(name);
         }
-        let item = self.client.get(&key).await.map_err(name)?;
+        let item = self.store.get(&key).await.map_err(name)?;
         match item.map(|item| item.value) {
             Some(Value::Bytes(value)) if value.len() == self.values.value().len() => Ok(()),
             _ => Err("an answer without the value".to_owned()),
@@ -53,10 +55,9 @@ impl Caller for RaftCaller {
 }
 
 /// Returns what an error is counted as.
-fn name(error: ClientError) -> String {
-    match error {
-        ClientError::Problem { status, .. } => status.to_string(),
-        ClientError::Timeout { .. } => "timeout".to_owned(),
-        error => error.to_string(),
+fn name(failure: Failure) -> String {
+    match failure.code {
+        FailureCode::OutcomeUnknown => "timeout".to_owned(),
+        code => code.as_str().to_owned(),
     }
 }

@@ -4,7 +4,8 @@
 use std::process::{Command, Output};
 
 use raft_node::core::types::NodeId;
-use raft_node::{Config, Node};
+use raft_node::machine::Machine;
+use raft_node::{Config, Node, NodeBuilder};
 use serde_json::{Value, json};
 
 const OWN: &str = env!("CARGO_BIN_EXE_raft-bench");
@@ -18,7 +19,8 @@ fn run(program: &str, node: &Node, options: &str) -> Output {
 
 #[test]
 fn requests_are_counted_however_they_are_sent() {
-    let node = Node::start(Config::for_tests(NodeId::new("a").unwrap())).unwrap();
+    let node =
+        NodeBuilder::new(Config::for_tests(NodeId::new("a").unwrap())).start(Machine::store()).unwrap();
     // The first writes its keys again and again until the node leads.
     for (program, options) in [
         (OWN, "get --connections 2"),

@@ -10,8 +10,8 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use raft_node::machine::{App, Bytes, Committed, Machine, RestoreError, StateMachine};
-use raft_node::node::{Key, Value, WriteOptions};
-use raft_node::{Config, Node, StartError};
+use raft_node::store::Store;
+use raft_node::{Config, Node, NodeBuilder, StartError};
 use serde::{Deserialize, Serialize};
 
 const IN_FLIGHT: usize = 256;
@@ -77,27 +77,27 @@ const KINDS: [(MachineKind, &str); 3] = [
     (MachineKind::Typed, "App, in JSON"),
 ];
 
-fn start(kind: MachineKind, config: Config) -> Result<Node, StartError> {
+fn start(kind: MachineKind, config: Config) -> Result<Node, NodeBuilder, StartError> {
+    let builder = NodeBuilder::new(config);
     match kind {
-        MachineKind::Store => Node::start(config),
-        MachineKind::Plain => Node::start_with(config, Machine::new("plain", BytesMap::default())),
-        MachineKind::Typed => Node::start_with(config, JsonMap::default()),
+        MachineKind::Store => builder.start(Machine::store()),
+        MachineKind::Plain => builder.start(Machine::new("plain", BytesMap::default())),
+        MachineKind::Typed => builder.start(JsonMap::default()),
     }
 }
 
-async fn write(kind: MachineKind, node: &Node, number: usize) {
+async fn write(kind: MachineKind, store: &Store, number: usize) {
     let key = format!("{:08}", number % KEYS);
     let value = "v".repeat(256);
-    let options = WriteOptions::default();
     match kind {
         MachineKind::Store => {
-            node.set(Key::new(&key).unwrap(), Value::Bytes(value.into()), options).await.unwrap();
+            store.set(&key, value.into_bytes()).await.unwrap();
         }
         MachineKind::Plain => {
-            node.propose((key + &value).into(), options).await.unwrap();
+            store.propose(None, (key + &value).into()).await.unwrap();
         }
         MachineKind::Typed => {
-            node.propose(serde_json::to_vec(&(key, value)).unwrap().into(), options).await.unwrap();
+            store.propose(None, serde_json::to_vec(&(key, value)).unwrap().into()).await.unwrap();
         }
     }
 }
@@ -117,10 +117,10 @@ async fn measure(kind: MachineKind, nodes: &[Node]) -> [f64; 2] {
     let clock = Instant::now();
     let tasks: Vec<_> = (0..IN_FLIGHT)
         .map(|task| {
-            let node = leader.clone();
+            let store = leader.store();
             tokio::spawn(async move {
                 for number in 0..WRITES {
-                    write(kind, &node, task * WRITES + number).await;
+                    write(kind, &store, task * WRITES + number).await;
                 }
             })
         })
