@@ -1,4 +1,4 @@
-// Carrying something out, and showing what came of it where it was asked for.
+// Runs an action, and displays its progress and result next to the control that started it.
 
 import { h, isolated } from "./dom.js";
 import { visible } from "./values.js";

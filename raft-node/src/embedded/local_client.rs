@@ -128,10 +128,10 @@ impl LocalClient {
         write.send(attempt).await.map_err(|error| match error {
             NumberedWriteError::NotSent => Failure::new(FailureCode::Timeout, error.to_string()),
             NumberedWriteError::System(error) => error.into(),
-            NumberedWriteError::Request(error @ RequestError::LevelTooLow(_)) => {
-                Failure { message: self.node.with_members_holding_level(&error.to_string()), ..error.into() }
+            NumberedWriteError::Request(error) => {
+                let suffix = self.node.error_suffix(error.classify().reason);
+                Failure { message: format!("{error}{suffix}"), ..error.into() }
             }
-            NumberedWriteError::Request(error) => error.into(),
         })
     }
 

@@ -19,6 +19,7 @@ use super::{
     unexpected_response,
 };
 use crate::api::error::RequestError;
+use crate::api::error_class::LEVEL_TOO_LOW;
 use crate::api::protocol::MAX_LEASES_PER_PAGE;
 use crate::node::access::Caller;
 
@@ -261,15 +262,17 @@ impl Node {
         }
     }
 
-    /// Adds to the message of [`RequestError::LevelTooLow`] which members hold the cluster version back. That
-    /// type is released, and cannot carry their names.
-    pub(crate) fn with_members_holding_level(&self, message: &str) -> String {
+    /// Returns what to append to the message of an error with this reason: the members that hold the cluster
+    /// version back, or nothing. [`RequestError::LevelTooLow`] is released, and cannot carry their names.
+    pub(crate) fn error_suffix(&self, reason: Option<&str>) -> String {
+        if reason != Some(LEVEL_TOO_LOW) {
+            return String::new();
+        }
         let cause = |id: &NodeId| match self.level_of(id) {
             None => Some(format!("; {id} is not connected")),
             Some(level) => (level < Level::LATEST).then(|| format!("; {id} supports only version {level}")),
         };
-        let causes: String = self.members().members.iter().filter_map(|it| cause(&it.node_id)).collect();
-        format!("{message}{causes}")
+        self.members().members.iter().filter_map(|it| cause(&it.node_id)).collect()
     }
 
     /// The highest level that this node or a connected member supports.

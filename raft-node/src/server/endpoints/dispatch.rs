@@ -17,7 +17,6 @@ use super::route::{JsonHandler, Route, RouteFlag, RouteHandler};
 use super::router::{self, RouteMatch};
 use super::routes::ROUTES;
 use super::{accept_peer, store};
-use crate::api::error_class::LEVEL_TOO_LOW;
 use crate::api::protocol::frames::CallHead;
 use crate::network::tls;
 use crate::node::access::Credentials;
@@ -125,9 +124,7 @@ impl Api {
         connection: &ConnectionState,
     ) -> Response {
         let mut response = result.unwrap_or_else(|mut problem| {
-            if problem.reason == Some(LEVEL_TOO_LOW) {
-                problem.detail = self.node.with_members_holding_level(&problem.detail).into();
-            }
+            problem.detail.to_mut().push_str(&self.node.error_suffix(problem.reason));
             connection.bounds().counted(&problem).response()
         });
         let pages = route.map_or(CorsAccess::Own, |route| route.pages);
