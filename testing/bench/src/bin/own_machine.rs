@@ -77,7 +77,7 @@ const KINDS: [(MachineKind, &str); 3] = [
     (MachineKind::Typed, "App, in JSON"),
 ];
 
-fn start(kind: MachineKind, config: Config) -> Result<Node, NodeBuilder, StartError> {
+fn start(kind: MachineKind, config: Config) -> Result<Node, StartError> {
     let builder = NodeBuilder::new(config);
     match kind {
         MachineKind::Store => builder.start(Machine::store()),
