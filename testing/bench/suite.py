@@ -27,6 +27,7 @@ from bench_tools import REPOSITORY, machine_notes, scratch_directory
 import suite_cache
 import suite_calls
 import suite_celery
+import suite_celery_hosts
 import suite_failover
 import suite_kubernetes
 import suite_large_store
@@ -58,6 +59,7 @@ MODULES = (
     suite_kubernetes,
     suite_cache,
     suite_celery,
+    suite_celery_hosts,
     suite_web,
 )
 WORKLOADS: dict[str, Workload] = {one.name: one for module in MODULES for one in module.WORKLOADS}

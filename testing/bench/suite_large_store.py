@@ -62,6 +62,7 @@ class Request:
     label: str
     send: Callable[[Store], bool]
     counterpart: str | None = None
+    rounds: int = 1
 
 
 def delete_over_grpc(store: Store) -> bool:
@@ -110,7 +111,7 @@ REQUESTS = [
     Request(LEASES, lambda store: store.grpc("Lease/LeaseLeases")),
     Request("`/api/leases`", lambda store: store.http("/api/leases"), LEASES),
     Request("HashKV", lambda store: store.grpc("Maintenance/HashKV")),
-    Request("a backup", backup),
+    Request("a backup", backup, rounds=5),
     Request(DELETE, delete_over_grpc),
     Request("the same in `/api/txn`", delete_over_http, DELETE),
     Request(
@@ -188,8 +189,8 @@ def probe_writes(store: Store, done: threading.Event) -> list[float]:
                 return latencies
 
 
-def measure_request(store: Store, request: Request) -> None:
-    """Records the p99 of small writes during the request and the second after it."""
+def measure_request(store: Store, request: Request) -> float | str:
+    """Returns the p99 of small writes during the request and the second after it."""
     done = threading.Event()
     with ThreadPoolExecutor(1) as pool:
         probe = pool.submit(probe_writes, store, done)
@@ -204,7 +205,7 @@ def measure_request(store: Store, request: Request) -> None:
         p99: float | str = 1000 * quantile(sorted(probe.result()), 0.99)
     except (Unreachable, WaitTimeout):
         p99 = "timed out"
-    store.run.record(request.label, p99 if succeeded else "request failed")
+    return p99 if succeeded else "request failed"
 
 
 def measure(run: Run) -> None:
@@ -214,10 +215,12 @@ def measure(run: Run) -> None:
         first_term = cluster.term()
         for request in REQUESTS:
             if run.system == OURS or request.counterpart is None:
-                term = cluster.term()
-                measure_request(Store(run, cluster, cluster.leader(), old_revision), request)
-                time.sleep(SETTLE_SECONDS * run.scale)
-                cluster.wait_ready()
+                term, p99s = cluster.term(), []
+                for _ in range(request.rounds):
+                    p99s.append(measure_request(Store(run, cluster, cluster.leader(), old_revision), request))
+                    time.sleep(SETTLE_SECONDS * run.scale)
+                    cluster.wait_ready()
+                run.record(request.label, next((it for it in p99s if isinstance(it, str)), p99s))
                 print(f"{request.label}: {cluster.term() - term} elections")
         run.record("elections", cluster.term() - first_term)
 
@@ -230,4 +233,4 @@ ROWS = [
     *(Row(one.label, f"… write p99 beside {one.label}", "ms", one.counterpart) for one in REQUESTS),
 ]
 
-WORKLOADS = [Workload("large-store", measure, ROWS, seconds=420)]
+WORKLOADS = [Workload("large-store", measure, ROWS, seconds=500)]

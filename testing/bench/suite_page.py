@@ -9,7 +9,16 @@ from suite_table import Result, lines, markdown
 SECTIONS = {
     "python": ("pysyncobj", "waitaof"),
     "large-objects": ("python-large", "python-snapshot", "python-pages"),
-    "web": ("queue", "celery", "cache-redis", "cache-database", "cache-hosts", "takeover", "ttl-syncs"),
+    "web": (
+        "queue",
+        "celery",
+        "celery-hosts",
+        "cache-redis",
+        "cache-database",
+        "cache-hosts",
+        "takeover",
+        "ttl-syncs",
+    ),
     "server": (
         "http",
         "grpc",

@@ -1,0 +1,145 @@
+"""Celery with a producer and a worker on each of three distant hosts, against one Redis on the first.
+
+The workers import this module.
+"""
+
+import json
+import os
+import statistics
+import sys
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any, NamedTuple
+
+from raft_harness import Process, eventually
+from raft_harness.proxy import LatencyProxy
+from raft_harness.web_servers import kill_group
+from redis_servers import REDIS, redis_server
+from suite_celery import application
+from suite_model import OURS, Row, Run, Workload
+from suite_queue import NEEDS, VALUE
+from suite_web import ROUND_TRIP, ThreeHosts
+
+NODES = SimpleNamespace()
+# Seconds for which the workers finish a task and become idle, before the next one is sent.
+PAUSE = 0.3
+
+
+class Host(NamedTuple):
+    """How a host reaches its broker: at Redis's port, or through its own one of the peers."""
+
+    port: int
+    node_id: str = ""
+    peers: dict[str, str] | None = None
+
+
+def record_start(path: str, _value: str) -> None:
+    with Path(path).open("a") as file:
+        file.write(f"{time.monotonic()}\n")
+
+
+def application_on(host: Host) -> Any:
+    from raft_py import RaftNode
+
+    url = f"redis://127.0.0.1:{host.port}"
+    if host.peers:
+        node = RaftNode(host.node_id, host.port, peers=host.peers, client_only=True).start()
+        setattr(NODES, host.node_id, node)
+        url = f"raft://{__name__}.NODES.{host.node_id}"
+    app = application(url)
+    app.task(name="record_start", shared=False)(record_start)
+    return app
+
+
+def run_worker(host: str, *options: str) -> None:
+    application_on(Host(*json.loads(host))).worker_main(["worker", "--loglevel", "info", *options])
+
+
+@contextmanager
+def worker(run: Run, host: Host, queue: str, processes: int) -> Iterator[None]:
+    program = f"import sys, {__name__}; {__name__}.run_worker(*sys.argv[1:])"
+    name = f"{queue}-{host.port}-{os.urandom(3).hex()}"
+    options = [json.dumps(host), "-Q", queue, "-c", str(processes), "-n", name]
+    (log := run.directory / f"workers/{name}.log").parent.mkdir(exist_ok=True)
+    env = {"PYTHONPATH": os.pathsep.join(sys.path)}
+    process = Process([sys.executable, "-c", program, *options], log, env=env)
+    try:
+        eventually(lambda: " ready." in process.output(), "the worker is ready", 120)
+        yield
+    finally:
+        kill_group(process)
+
+
+def wait_for_starts(path: Path, count: int) -> list[float]:
+    eventually(lambda: path.read_text().count("\n") >= count, "the tasks start", 120)
+    return [float(line) for line in path.read_text().split()]
+
+
+def latencies(run: Run, producers: Sequence[Any]) -> tuple[float, float]:
+    """Returns the mean milliseconds until `delay` returns, and until the task starts."""
+    (path := run.directory / "starts").write_text("")
+    delays, starts = [], []
+    for count, app in enumerate([*producers] * run.scaled(6), 1):
+        time.sleep(PAUSE)
+        began = time.monotonic()
+        result = app.send_task("record_start", [str(path), VALUE])
+        delays.append(time.monotonic() - began)
+        starts.append(wait_for_starts(path, count)[-1] - began)
+        del result  # With Redis, this unsubscribes.
+    return 1000 * statistics.mean(delays), 1000 * statistics.mean(starts)
+
+
+def drain_rate(run: Run, producer: Any, host: Host) -> float:
+    """Returns the tasks per second, from the start of the first one to that of the last."""
+    (path := run.directory / "starts").write_text("")
+    count, queue = max(2, run.scaled(100)), f"backlog{os.urandom(3).hex()}"
+    for _ in range(count):
+        producer.send_task("record_start", [str(path), VALUE], queue=queue)
+    with worker(run, host, queue, 4):
+        starts = wait_for_starts(path, count)
+    return (count - 1) / (max(starts) - min(starts))
+
+
+def measure(run: Run) -> None:
+    with ExitStack() as stack:
+        cluster = stack.enter_context(ThreeHosts(run.directory / OURS)).start()
+        near, _ = stack.enter_context(redis_server(run.directory))
+        far = stack.enter_context(LatencyProxy(near, ROUND_TRIP / 2)).port
+        peers, leader = {it.node_id: it.address for it in cluster}, eventually(cluster.leader, "a leader")
+        hosts = {
+            OURS: [
+                Host(it.port, it.node_id, peers | {it.node_id: f"127.0.0.1:{it.port}"})
+                for it in sorted(cluster, key=lambda it: it is not leader)
+            ],
+            REDIS: [Host(near), Host(far), Host(far)],
+        }
+        producers = {
+            system: [stack.enter_context(application_on(it)) for it in hosts[system]] for system in hosts
+        }
+        for system in hosts:
+            for host in hosts[system]:
+                stack.enter_context(worker(run, host, "celery", 1))
+            latencies(run, producers[system])  # This opens the connections.
+        rounds = [
+            [
+                (*latencies(run, producers[it]), drain_rate(run, producers[it][0], hosts[it][1]))
+                for it in hosts
+            ]
+            for _ in range(run.scaled(5))
+        ]
+    for system, results in zip(hosts, zip(*rounds, strict=True), strict=True):
+        for row, values in zip(ROWS, zip(*results, strict=True), strict=True):
+            run.record(row.metric, values, system)
+
+
+ROWS = [
+    Row("delay", "Celery's `delay` with three producers and three workers on hosts 30 ms apart", "ms"),
+    Row("start", "… from `delay` until the task starts", "ms"),
+    Row("drain", "… a worker with four processes drains a backlog", "/s"),
+]
+WORKLOADS = [
+    Workload("celery-hosts", measure, ROWS, 240, paired=True, baseline=REDIS, needs=(*NEEDS, "Celery"))
+]
