@@ -64,8 +64,9 @@ def port_of(node: RaftNode) -> int:
     return int(node.address.rpartition(":")[2])
 
 
-def log_length(node: RaftNode) -> int:
-    return node.status()["commit_index"]
+def log_entries(bodies: list[str]) -> int:
+    """Each request with a write takes one. The log itself also has the leader's entries for lease expiry."""
+    return sum(any(f'{{"{it}":' in body for it in ("set", "delete", "increment")) for body in bodies)
 
 
 @contextlib.contextmanager
@@ -122,11 +123,10 @@ def test_a_task_takes_one_write_with_four_producers(
         clients = [stack.enter_context(RaftClient([node.address], timeout=TIMEOUT)) for _ in range(5)]
         node[f"{QUEUE}/last"] = 0
         put(4, first, -1)
-        before, sent[:] = log_length(node), []
+        sent.clear()
         for value in range(count):
             put(producer := choose.randrange(4), skews[producer], value)
-        assert len(sent) <= most * count
-        assert log_length(node) - before <= len(sent) + 10  # The leader also writes, for leases.
+        assert count <= log_entries(sent) == len(sent) <= most * count
     assert [it.value for it in node.items(f"{QUEUE}/items/")] == list(range(-1, count))
     assert first or node[f"{QUEUE}/last"] <= NOW + 10 * count + max(skews) + 1
 
@@ -262,7 +262,7 @@ def test_a_batch_takes_no_place_that_became_free_after_its_search(node: RaftNode
 
 
 @pytest.mark.long
-def test_six_workers_without_prefetching_rarely_claim_the_same_task(node: RaftNode) -> None:
+def test_six_workers_without_prefetching_rarely_claim_the_same_task(node: RaftNode, sent: list[str]) -> None:
     def work() -> None:
         with connect(link.port) as connection:
             queues = [kombu.Queue("jobs")]
@@ -277,12 +277,12 @@ def test_six_workers_without_prefetching_rarely_claim_the_same_task(node: RaftNo
 
     count, done = 120, []
     publish(node, range(count))
-    before = log_length(node)
+    sent.clear()
     with LatencyProxy(port_of(node), 0.015) as link, ThreadPoolExecutor(6) as pool:
         for worker in [pool.submit(work) for _ in range(6)]:
             worker.result()
     assert sorted(first_deliveries(done)) == list(range(count))
-    assert log_length(node) - before <= 3 * count
+    assert count < log_entries(sent) <= 3 * count
 
 
 @pytest.mark.parametrize(
