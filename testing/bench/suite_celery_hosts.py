@@ -14,7 +14,7 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, NamedTuple
 
-from raft_harness import Process, eventually
+from raft_harness import TIMEOUT, Process, eventually
 from raft_harness.proxy import LatencyProxy
 from raft_harness.web_servers import kill_group
 from redis_servers import REDIS, redis_server
@@ -29,7 +29,7 @@ PAUSE = 0.3
 
 
 class Host(NamedTuple):
-    """How a host reaches its broker: at Redis's port, or through its own one of the peers."""
+    """How a host reaches its broker: at Redis's port, at a node's, or as one of the peers."""
 
     port: int
     node_id: str = ""
@@ -42,12 +42,16 @@ def record_start(path: str, _value: str) -> None:
 
 
 def application_on(host: Host) -> Any:
-    from raft_py import RaftNode
+    from raft_py import RaftClient, RaftNode
 
     url = f"redis://127.0.0.1:{host.port}"
-    if host.peers:
-        node = RaftNode(host.node_id, host.port, peers=host.peers, client_only=True).start()
-        setattr(NODES, host.node_id, node)
+    if host.node_id:
+        if host.peers:
+            options: dict[str, Any] = {"peers": host.peers, "client_only": True, "request_timeout": TIMEOUT}
+            store: Any = RaftNode(host.node_id, host.port, **options).start()
+        else:
+            store = RaftClient([f"127.0.0.1:{host.port}"], timeout=TIMEOUT)
+        setattr(NODES, host.node_id, store)
         url = f"raft://{__name__}.NODES.{host.node_id}"
     app = application(url)
     app.task(name="record_start", shared=False)(record_start)
@@ -109,12 +113,15 @@ def measure(run: Run) -> None:
         near, _ = stack.enter_context(redis_server(run.directory))
         far = stack.enter_context(LatencyProxy(near, ROUND_TRIP / 2)).port
         peers, leader = {it.node_id: it.address for it in cluster}, eventually(cluster.leader, "a leader")
+        followers = [
+            Host(it.port, it.node_id, peers | {it.node_id: f"127.0.0.1:{it.port}"})
+            for it in cluster
+            if it is not leader
+        ]
         hosts = {
-            OURS: [
-                Host(it.port, it.node_id, peers | {it.node_id: f"127.0.0.1:{it.port}"})
-                for it in sorted(cluster, key=lambda it: it is not leader)
-            ],
-            REDIS: [Host(near), Host(far), Host(far)],
+            # A client with several endpoints would discover the leader's proxy, and use it on the same host.
+            OURS: [Host(leader.port, leader.node_id), *followers],
+            REDIS: [Host(port) for port in (near, far, far)],
         }
         producers = {
             system: [stack.enter_context(application_on(it)) for it in hosts[system]] for system in hosts
