@@ -28,6 +28,7 @@ import suite_cache
 import suite_calls
 import suite_celery
 import suite_celery_hosts
+import suite_channels
 import suite_failover
 import suite_kubernetes
 import suite_large_store
@@ -58,6 +59,7 @@ MODULES = (
     suite_resources,
     suite_kubernetes,
     suite_cache,
+    suite_channels,
     suite_celery,
     suite_celery_hosts,
     suite_web,

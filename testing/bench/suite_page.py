@@ -19,6 +19,7 @@ SECTIONS = {
         "takeover",
         "ttl-syncs",
     ),
+    "channels": ("channels",),
     "server": (
         "http",
         "grpc",
