@@ -5,6 +5,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/stat.h>
 #include <time.h>
 #include <unistd.h>
 
@@ -14,7 +15,7 @@
 
 typedef struct {
     long sum, applied, opened;
-    char folder[600], saved[80];
+    char folder[600], checkpoint[700], saved[80];
 } total;
 
 static total totals[2];
@@ -45,6 +46,7 @@ static void open_total(void *user_data, const char *folder, raft_reply *reply)
     char path[700], mark[33];
     it->sum = 0, it->opened++;
     snprintf(it->folder, sizeof it->folder, "%s", folder);
+    snprintf(it->checkpoint, sizeof it->checkpoint, "%s/checkpoint", folder);
     snprintf(path, sizeof path, "%s/total", folder);
     FILE *file = fopen(path, "r");
     if (file) {
@@ -56,8 +58,12 @@ static void open_total(void *user_data, const char *folder, raft_reply *reply)
 static void save_total(void *user_data, const char *mark, raft_reply *reply)
 {
     total *it = user_data;
-    (void)reply;
     crash_at(it, "crash-before-save");
+    /* Some databases prepare a view for `copy` like this. */
+    if (!has_fault(it, "keep-checkpoint"))
+        rmdir(it->checkpoint);
+    if (mkdir(it->checkpoint, 0700) != 0)
+        raft_reply_fail(reply, "the checkpoint exists");
     snprintf(it->saved, sizeof it->saved, "%ld %s", it->sum, mark);
     write_saved(it, it->folder);
     crash_at(it, "crash-after-save");
@@ -68,9 +74,10 @@ static void copy_total(void *user_data, const char *folder, raft_reply *reply)
     while (has_fault(user_data, "block-copy"))
         nanosleep(&(struct timespec){0, 2000000}, NULL);
     write_saved(user_data, folder);
+    CHECK(rmdir(((total *)user_data)->checkpoint) == 0);
     crash_at(user_data, "crash-in-copy");
     if (has_fault(user_data, "fail-copy"))
-        raft_reply_fail(reply, "the file is corrupt");
+        raft_reply_fail(reply, "the file cannot be written");
 }
 
 static void close_total(void *user_data)

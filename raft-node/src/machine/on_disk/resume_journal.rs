@@ -7,6 +7,9 @@
 //! mark. It is durable before the state is saved with that mark. So after a crash at any point, the list
 //! leads from the snapshot's mark to the one that `open` returns. If not, the node unpacks the snapshot.
 //!
+//! The exception is a snapshot's save, which does not wait for disk space, because the snapshot may free it.
+//! If that snapshot fails, the segments are written later.
+//!
 //! ```text
 //! file   `Segment` in postcard · CRC-32C u32
 //! ```
@@ -35,6 +38,9 @@ const SEGMENT_BYTES: usize = 4 << 20;
 /// The journal pauses until the next snapshot once its results exceed their commands by this much.
 const MAX_EXCESS_BYTES: isize = 64 << 20;
 
+/// It also pauses once the segments that cannot be written have this size.
+const MAX_UNWRITTEN_BYTES: usize = 64 << 20;
+
 #[derive(Clone, Copy, PartialEq, Serialize, Deserialize)]
 enum Call {
     Command { index: LogIndex, checksum: u32 },
@@ -62,6 +68,14 @@ struct Segment {
     next_mark: String,
 }
 
+impl Segment {
+    fn encode(&self) -> Vec<u8> {
+        let mut bytes = postcard::to_allocvec(self).expect("all its sequences have a length");
+        bytes.extend(crc32c(&bytes).to_le_bytes());
+        bytes
+    }
+}
+
 impl ResumeOptions {
     /// Whether a state was saved after the one with this mark, or was about to be.
     pub(super) fn has_segment(&self, mark: &str) -> bool {
@@ -83,13 +97,11 @@ impl ResumeOptions {
             .ok_or_else(|| format!("{} is corrupt, or belongs to another log", path.display()))
     }
 
-    fn write(&self, path: &Path, segment: &Segment) -> io::Result<()> {
-        let mut bytes = postcard::to_allocvec(segment).map_err(io::Error::other)?;
-        bytes.extend(crc32c(&bytes).to_le_bytes());
+    fn write(&self, path: &Path, bytes: &[u8]) -> io::Result<()> {
         self.directory.parent().map_or(Ok(()), create_dir)?;
         create_dir(&self.directory)?;
         let mut file = create_with(OpenOptions::new().write(true).create(true).truncate(true), path)?;
-        file.write_all(&bytes)?;
+        file.write_all(bytes)?;
         sync_all(&file)?;
         sync_directory(&self.directory)
     }
@@ -109,6 +121,8 @@ pub(super) struct ResumeJournal {
     /// The records of the next segment. `None` while the journal pauses.
     recorded: Option<VecDeque<Record>>,
     recorded_bytes: usize,
+    /// The complete segments that could not be written yet, with their paths.
+    unwritten: VecDeque<(PathBuf, Vec<u8>)>,
     unsaved_bytes: u64,
     excess_bytes: isize,
 }
@@ -196,7 +210,8 @@ impl ResumeJournal {
     }
 
     fn replay_failed(&self, reason: &str) -> String {
-        self.remove_files();
+        // A restart then replaces the state.
+        self.options.iter().for_each(|options| remove_or_warn(&options.directory));
         format!("the saved state cannot be resumed: {reason}. Restart the node, which recreates its files")
     }
 
@@ -229,14 +244,14 @@ impl ResumeJournal {
 
     pub(super) fn is_save_due(&self, is_final: bool) -> bool {
         let interval = self.options.as_ref().filter(|_| !is_final).map_or(0, |it| it.save_interval);
-        self.is_recording() && self.unsaved_bytes > interval
+        self.is_recording() && (self.unsaved_bytes > interval || (is_final && !self.unwritten.is_empty()))
     }
 
     /// Returns whether a restart could resume a state that is now saved with this mark.
     pub(super) fn prepare_save(&mut self, mark: &str) -> bool {
         self.unsaved_bytes = 0;
         self.end_segment(mark);
-        self.is_recording()
+        self.is_recording() && self.unwritten.is_empty()
     }
 
     /// Call this before the state is saved for a snapshot. It ends a pause.
@@ -245,7 +260,7 @@ impl ResumeJournal {
         (self.recorded, self.excess_bytes) = (self.options.as_ref().map(|_| VecDeque::new()), 0);
     }
 
-    /// Makes the records durable, or else pauses the journal.
+    /// Makes the records durable, or else keeps them for the next attempt.
     fn end_segment(&mut self, next_mark: &str) {
         let (Some(options), Some(mark)) = (&self.options, self.marks.last()) else { return };
         let path = options.path(mark);
@@ -253,13 +268,20 @@ impl ResumeJournal {
         self.recorded_bytes = 0;
         let Some(records) = self.recorded.take() else { return };
         let segment = Segment { incarnation: options.incarnation, records, next_mark: next_mark.to_owned() };
-        match options.write(&path, &segment) {
-            Ok(()) => self.recorded = Some(VecDeque::new()),
-            Err(error) => {
+        self.unwritten.push_back((path, segment.encode()));
+        while let Some((path, bytes)) = self.unwritten.front() {
+            if let Err(error) = options.write(path, bytes) {
                 tracing::warn!(path = %path.display(), %error,
-                    "cannot write the results, so the next save comes with a snapshot");
-                remove_or_warn(&path);
+                    "cannot write the results, so only snapshots save the state meanwhile");
+                remove_or_warn(path);
+                break;
             }
+            self.unwritten.pop_front();
+        }
+        if self.unwritten.iter().map(|(_, bytes)| bytes.len()).sum::<usize>() > MAX_UNWRITTEN_BYTES {
+            self.unwritten.clear();
+        } else {
+            self.recorded = Some(VecDeque::new());
         }
     }
 
@@ -269,13 +291,9 @@ impl ResumeJournal {
         let first = self.marks.iter().position(|mark| mark == snapshot).unwrap_or(0);
         self.marks.drain(..first);
         let needed: Vec<PathBuf> = self.marks.iter().map(|mark| options.path(mark)).collect();
+        self.unwritten.retain(|(path, _)| needed.contains(path));
         let found = fs::read_dir(&options.directory).into_iter().flatten().flatten().map(|it| it.path());
         found.filter(|path| !needed.contains(path)).for_each(|path| remove_or_warn(&path));
-    }
-
-    /// Makes a restart replace a state that was saved since the last snapshot.
-    pub(super) fn remove_files(&self) {
-        self.options.iter().for_each(|options| remove_or_warn(&options.directory));
     }
 }
 

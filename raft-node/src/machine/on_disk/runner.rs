@@ -13,6 +13,7 @@ use std::thread::JoinHandle;
 use bytes::Bytes;
 use raft_core::state_machine::{Committed, PiecesWanted, RestoreError, SnapshotDigest, StateMachine};
 use raft_core::types::LogIndex;
+use tokio::runtime::Handle;
 
 use super::super::error_slot::ErrorSlot;
 use super::OnDisk;
@@ -95,19 +96,24 @@ impl OnDiskState {
                 self.close();
             }
         }
-        self.clear_current().map_err(|error| self.unusable(&error))?;
-        self.open()?;
+        let previous = self.move_current_away().map_err(|error| self.unusable(&error))?;
+        let created = self.directories.empty(CURRENT).map_err(|error| self.unusable(&error));
+        if let Err(reason) = created.and_then(|_| self.open()) {
+            // The cause is not in the previous files, so the next attempt may be able to open them.
+            self.close();
+            previous.into_iter().for_each(|name| self.directories.move_back(name));
+            return Err(reason);
+        }
         self.resume(INITIAL, INITIAL)
     }
 
-    /// Leaves the current directory empty.
-    fn clear_current(&mut self) -> io::Result<()> {
+    /// Returns the new name of the current directory, if it has become a previous one.
+    fn move_current_away(&mut self) -> io::Result<Option<&'static str>> {
         if let Some((_, restoring @ RestoreProgress::Current)) = &mut self.restoring {
             self.directories.rename(CURRENT, UNPACKED)?;
             *restoring = RestoreProgress::Moved;
         }
-        self.directories.move_to_previous()?;
-        self.directories.empty(CURRENT).map(drop)
+        self.directories.move_to_previous()
     }
 
     fn open(&mut self) -> Result<Option<String>, String> {
@@ -142,8 +148,8 @@ impl OnDiskState {
             self.directories.remove_leftovers()?;
             let Err(reason) = self.open_at(mark) else { return Ok(RestoreProgress::Current) };
             tracing::info!(folder = %self.directories.root().display(), reason, "unpacking the snapshot");
+            // The files stay until `install`: on a full disk, `open` may fail although they are intact.
             self.close();
-            self.directories.move_to_previous()?;
         }
         Ok(RestoreProgress::Unpacking(DirectoryUnpacker::new(self.directories.empty(UNPACKED)?)))
     }
@@ -220,7 +226,7 @@ impl OnDiskState {
             self.directories.keep_replaced().map_err(|error| self.unusable(&error))?;
         }
         let moved =
-            self.directories.move_to_previous().and_then(|()| self.directories.rename(UNPACKED, CURRENT));
+            self.directories.move_to_previous().and_then(|_| self.directories.rename(UNPACKED, CURRENT));
         moved.map_err(|error| self.unusable(&error))?;
         self.open_at(mark).map_err(|reason| {
             format!(
@@ -374,8 +380,12 @@ impl OnDiskMachine {
             return Ok(SnapshotProgress::Deferred(Box::new(copy)));
         }
         let (report, copied) = channel();
-        // If the snapshot was abandoned, the packer is dropped here, and removes the copy.
-        let copier = threads::spawn_inside("raft-copy", move || drop(report.send(copy())));
+        let runtime = Handle::try_current().ok();
+        let copier = threads::spawn_inside("raft-copy", move || {
+            let _context = runtime.as_ref().map(Handle::enter);
+            // If the snapshot was abandoned, the packer is dropped here, and removes the copy.
+            drop(report.send(copy()));
+        });
         state.copier = Some(copier.map_err(|error| format!("cannot start a thread: {error}"))?);
         Ok(SnapshotProgress::Copying(copied))
     }
@@ -391,10 +401,6 @@ impl OnDiskMachine {
             },
             other => return self.taking = other,
         };
-        if copied.is_err() {
-            // The files may be corrupt.
-            self.state.get_mut().journal.remove_files();
-        }
         self.taking = Some(copied.map_or_else(SnapshotProgress::Failed, SnapshotProgress::Packing));
     }
 }
@@ -459,9 +465,9 @@ impl StateMachine for OnDiskMachine {
     fn snapshot_problem(&self) -> Option<String> {
         let Some(SnapshotProgress::Failed(reason)) = &self.taking else { return None };
         Some(format!(
-            "the state in {} cannot be copied: {reason}. If its files are corrupt or gone, restart the \
-             node, which recreates them",
-            self.state.borrow().directories.root().display()
+            "the state cannot be copied: {reason}. The copy needs as much free disk space as the state. If \
+             the files are corrupt or gone, stop the node, delete {} and start it again",
+            self.state.borrow().directories.path(CURRENT).display()
         ))
     }
 
@@ -518,7 +524,7 @@ impl StateMachine for OnDiskMachine {
         // The old state cannot remain after an error here: closing it has dropped its unsaved changes.
         self.change(|state| {
             if !is_open {
-                state.install(&head.mark, is_suspect)?;
+                state.install(&head.mark, is_suspect && state.is_live)?;
             }
             // A snapshot that replaces a running state is the leader's, and newer.
             if std::mem::replace(&mut state.is_live, true) {

@@ -158,14 +158,22 @@ impl StateDirectories {
     }
 
     /// Moves the current state away, if there is one. It may be the last good copy: rebuilding it can fail,
-    /// also repeatedly.
-    pub(super) fn move_to_previous(&self) -> io::Result<()> {
-        self.move_current(PREVIOUS).map(drop)
+    /// also repeatedly. Returns its new name.
+    pub(super) fn move_to_previous(&self) -> io::Result<Option<&'static str>> {
+        self.move_current(PREVIOUS)
+    }
+
+    /// Replaces the current state by the previous one with this name.
+    pub(super) fn move_back(&self, name: &str) {
+        if let Err(error) = self.discard(CURRENT).and_then(|()| self.rename(name, CURRENT)) {
+            tracing::warn!(target: LOG_TARGET, path = %self.path(name).display(), %error,
+                "cannot move a state back, so the next start rebuilds it");
+        }
     }
 
     /// Moves the current state away for good, because healing replaces it. It may have been the intact one.
     pub(super) fn keep_replaced(&self) -> io::Result<()> {
-        if let Some(path) = self.move_current(REPLACED)? {
+        if let Some(path) = self.move_current(REPLACED)?.map(|name| self.path(name)) {
             tracing::warn!(target: LOG_TARGET, path = %path.display(),
                 "kept the state that healing replaces. Delete it once you have checked the data");
             *self.place.replaced.lock() = Some((path, Instant::now()));
@@ -173,14 +181,14 @@ impl StateDirectories {
         Ok(())
     }
 
-    /// Gives the current state the first name, or the second if that is taken. Returns its new path.
-    fn move_current(&self, names: [&str; 2]) -> io::Result<Option<PathBuf>> {
+    /// Gives the current state the first name, or the second if that is taken. Returns that name.
+    fn move_current(&self, names: [&'static str; 2]) -> io::Result<Option<&'static str>> {
         if !self.path(CURRENT).try_exists()? {
             return Ok(None);
         }
         let name = names[usize::from(self.path(names[0]).try_exists()?)];
         self.discard(name)?;
-        self.rename(CURRENT, name).map(|()| Some(self.path(name)))
+        self.rename(CURRENT, name).map(|()| Some(name))
     }
 
     /// Removes the previous states.

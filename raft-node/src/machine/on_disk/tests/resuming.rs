@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 
 use bytes::Bytes;
 use raft_core::state_machine::{Committed, StateMachine};
@@ -20,10 +20,17 @@ struct Hash {
     schema: u32,
     version: u32,
     applied: Arc<AtomicUsize>,
+    /// Makes `open` and `copy` fail.
+    is_disk_full: Arc<AtomicBool>,
 }
+
+const DISK_FULL: &str = "No space left on device";
 
 impl OnDisk for Hash {
     fn open(&mut self, folder: &Path) -> Result<Option<String>, String> {
+        if self.is_disk_full.load(Relaxed) {
+            return Err(DISK_FULL.to_owned());
+        }
         (self.file, self.version) = (folder.join("hash"), 1);
         let mark;
         (self.hash, self.schema, mark) =
@@ -52,6 +59,9 @@ impl OnDisk for Hash {
     }
 
     fn copy(&mut self, folder: PathBuf) -> CopyTask {
+        if self.is_disk_full.load(Relaxed) {
+            return Box::new(|| Err(DISK_FULL.to_owned()));
+        }
         let file = self.file.clone();
         Box::new(move || fs::copy(file, folder.join("hash")).map(drop).map_err(|error| error.to_string()))
     }
@@ -73,6 +83,7 @@ struct Host {
     dir: tempfile::TempDir,
     options: ResumeOptions,
     applied: Arc<AtomicUsize>,
+    is_disk_full: Arc<AtomicBool>,
 }
 
 impl Host {
@@ -84,7 +95,7 @@ impl Host {
             commit_index: LogIndex(100),
             save_interval: 0,
         };
-        Host { dir, options, applied: Arc::default() }
+        Host { dir, options, applied: Arc::default(), is_disk_full: Arc::default() }
     }
 
     fn start(&self) -> OnDiskMachine {
@@ -92,7 +103,8 @@ impl Host {
         place.choose(self.dir.path(), "hash");
         place.resume_options.set(self.options.clone()).unwrap();
         self.applied.store(0, Relaxed);
-        OnDiskMachine::new(Hash { applied: Arc::clone(&self.applied), ..Hash::default() }, place)
+        let (applied, is_disk_full) = (Arc::clone(&self.applied), Arc::clone(&self.is_disk_full));
+        OnDiskMachine::new(Hash { applied, is_disk_full, ..Hash::default() }, place)
     }
 
     /// Returns one whose state was saved after the command at index 1.
@@ -246,4 +258,57 @@ fn a_journal_that_cannot_be_written_prevents_only_the_save() {
     assert!(!host.state_file().exists());
     snapshot(&mut machine);
     assert_eq!(machine.errors.take(), None);
+}
+
+#[test]
+fn a_failed_copy_keeps_the_state_resumable() {
+    for is_journal_writable in [true, false] {
+        let host = Host::new();
+        let mut machine = host.start();
+        let taken = snapshot(&mut machine);
+        let results = apply(&mut machine, &[1], 8);
+        host.is_disk_full.store(true, Relaxed);
+        if !is_journal_writable {
+            fs::remove_dir_all(&host.options.directory).unwrap();
+            fs::write(&host.options.directory, "no directory").unwrap();
+        }
+        machine.freeze();
+        pieces(&mut machine);
+        assert!(machine.snapshot_problem().unwrap().contains(DISK_FULL));
+        machine.thaw();
+        host.is_disk_full.store(false, Relaxed);
+        if !is_journal_writable {
+            fs::remove_file(&host.options.directory).unwrap();
+            assert!(machine.is_save_due(true));
+            machine.save();
+        }
+        machine = host.start();
+        assert_eq!(restore(&mut machine, &taken), 1, "the snapshot is unpacked");
+        assert_eq!((apply(&mut machine, &[1], 8), host.applied.load(Relaxed)), (results, 0));
+    }
+}
+
+#[test]
+fn a_start_that_can_neither_open_nor_unpack_keeps_the_files() {
+    let host = Host::new();
+    let taken = snapshot(&mut host.start());
+    host.is_disk_full.store(true, Relaxed);
+    let mut machine = host.start();
+    machine.restore_piece(&taken[0]).unwrap();
+    machine.restored().unwrap_err();
+    host.is_disk_full.store(false, Relaxed);
+    assert_eq!(restore(&mut host.start(), &taken), 1, "the snapshot is unpacked");
+}
+
+#[test]
+fn a_start_that_cannot_open_even_an_empty_directory_keeps_the_files() {
+    let host = Host::with_saved_command();
+    host.is_disk_full.store(true, Relaxed);
+    let mut machine = host.start();
+    apply(&mut machine, &[1], 8);
+    assert_eq!(machine.errors.take().unwrap(), DISK_FULL);
+    host.is_disk_full.store(false, Relaxed);
+    machine = host.start();
+    apply(&mut machine, &[1], 8);
+    assert_eq!((read(&machine), host.applied.load(Relaxed)), ("1".into(), 0));
 }
