@@ -67,6 +67,8 @@ impl ThreadedMachine {
                 let reason = format!("the state machine panicked: {}", panic_text(&*panic));
                 notify(MachineEvent::Failed(reason));
             }
+            // The last `save`, `close` and the destructor need the context too.
+            drop(worker);
         })?;
         *running.jobs.lock() = thread.sender();
         Ok(ThreadedMachine {

@@ -35,7 +35,8 @@ impl Node {
                 let missing: Vec<&str> = repair.unchecked.iter().map(NodeId::as_str).collect();
                 return Err(failed(format!(
                     "the time ran out before the replicas of [{}] were compared. Those that have begun to \
-                     heal continue. See `client why`, and retry with a longer timeout",
+                     heal continue. See `client why`, and retry with a longer timeout. For a state on disk \
+                     in Rust or C, first check that each of those nodes runs code that computes its digest",
                     missing.join(", ")
                 )));
             }

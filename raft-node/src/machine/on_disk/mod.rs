@@ -34,6 +34,9 @@ pub type CopyTask = Box<dyn FnOnce() -> Result<(), String> + Send>;
 /// the node keeps the directory. Otherwise it unpacks the snapshot's copy, and applies the log after it. So
 /// the directory is only a cache, and may be deleted while the node is stopped.
 ///
+/// Every call, and the task of `copy`, runs in the context of a tokio runtime, so it can wait for an async
+/// library with `Handle::current().block_on`. That is the runtime in which the node was started, if any.
+///
 /// A node without a data directory uses a temporary directory, and keeps its snapshots in memory.
 ///
 /// ```
@@ -48,11 +51,12 @@ pub type CopyTask = Box<dyn FnOnce() -> Result<(), String> + Send>;
 /// struct Counter {
 ///     file: PathBuf,
 ///     count: u64,
+///     copied_count: u64,
 /// }
 ///
 /// impl OnDisk for Counter {
 ///     fn open(&mut self, folder: &Path) -> Result<Option<String>, String> {
-///         *self = Counter { file: folder.join("count"), count: 0 };
+///         *self = Counter { file: folder.join("count"), ..Counter::default() };
 ///         let saved = fs::read_to_string(&self.file).unwrap_or_default();
 ///         let Some((count, mark)) = saved.split_once(' ') else { return Ok(None) };
 ///         self.count = count.parse().map_err(|_| format!("{count:?} is no number"))?;
@@ -73,9 +77,14 @@ pub type CopyTask = Box<dyn FnOnce() -> Result<(), String> + Send>;
 ///     }
 ///
 ///     fn copy(&mut self, folder: PathBuf) -> CopyTask {
+///         self.copied_count = self.count;
 ///         let file = self.file.clone();
 ///         let target = folder.join("count");
 ///         Box::new(move || fs::copy(file, target).map(drop).map_err(|error| error.to_string()))
+///     }
+///
+///     fn digest_of_copy(&self) -> Option<u64> {
+///         Some(self.copied_count)
 ///     }
 /// }
 ///
@@ -146,8 +155,15 @@ pub trait OnDisk: Send + 'static {
         self.copy(folder)
     }
 
-    /// A hash of the copy that such a task has written.
-    #[doc(hidden)]
+    /// A hash of the data in the copy that the last task has written. The node calls this after that task has
+    /// succeeded, and commands wait meanwhile, so let the task compute it.
+    ///
+    /// With it, the nodes compare their replicas at each snapshot, a minority heals, and
+    /// `raft-server client repair-object` works. With `None`, this replica is not compared.
+    ///
+    /// Equal data must give the same hash on every node. So hash the records in a fixed order, and leave out
+    /// the mark and the layout of the files. Do not use `DefaultHasher`, which can change with the compiler.
+    /// To change what is hashed, or how, raise the version.
     fn digest_of_copy(&self) -> Option<u64> {
         None
     }
@@ -166,7 +182,8 @@ pub trait OnDisk: Send + 'static {
         Ok(())
     }
 
-    /// A digest of the current state, as [`StateMachine::digest`]. Without it, only answers are compared.
+    /// A digest of the current state, as [`StateMachine::digest`]. It is called after each batch, so it must
+    /// be fast. Without it or [`OnDisk::digest_of_copy`], only results are compared.
     fn digest(&self) -> u64 {
         0
     }

@@ -12,7 +12,9 @@ use super::super::tests::wrappers::threaded;
 use super::snapshot_format::{DirectoryUnpacker, SnapshotHeader};
 use super::{CopyTask, DirectoryLocation, OnDisk, OnDiskMachine};
 
+mod comparison;
 mod resuming;
+mod runtime;
 
 /// The commands, one after the other. It saves them and its mark in two files of a directory of its own.
 #[derive(Clone, Default)]
