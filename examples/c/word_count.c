@@ -83,6 +83,25 @@ static void save_words(void *user_data, const char *mark, raft_reply *reply)
         run(db, "BEGIN", NULL, reply);
 }
 
+/* Hashes the rows with FNV-1a, so that the nodes can compare them. The mark and the file's layout differ. */
+static void hash_words(sqlite3 *db, raft_reply *reply)
+{
+    const char *sql = "SELECT count || ' ' || word FROM words ORDER BY word";
+    uint64_t hash = 14695981039346656037u;
+    sqlite3_stmt *rows;
+    sqlite3_prepare_v2(db, sql, -1, &rows, NULL);
+    int status;
+    const unsigned char *row;
+    while ((status = sqlite3_step(rows)) == SQLITE_ROW && (row = sqlite3_column_text(rows, 0)))
+        for (int n = 0, size = sqlite3_column_bytes(rows, 0); n <= size; n++) /* with the NUL */
+            hash = (hash ^ row[n]) * 1099511628211u;
+    if (status == SQLITE_DONE)
+        raft_reply_set_digest(reply, hash);
+    else
+        raft_reply_fail(reply, sqlite3_errmsg(db));
+    sqlite3_finalize(rows);
+}
+
 /* Runs on another thread. Its own connection sees only the saved state, and in WAL mode blocks no command. */
 static void copy_words(void *user_data, const char *folder, raft_reply *reply)
 {
@@ -90,8 +109,8 @@ static void copy_words(void *user_data, const char *folder, raft_reply *reply)
     char *target = sqlite3_mprintf("%s/words.db", folder);
     if (sqlite3_open_v2(((words *)user_data)->path, &reader, SQLITE_OPEN_READONLY, NULL))
         raft_reply_fail(reply, sqlite3_errmsg(reader));
-    else
-        run(reader, "VACUUM INTO ?", target, reply);
+    else if (run(reader, "VACUUM INTO ?", target, reply))
+        hash_words(reader, reply);
     sqlite3_close(reader);
     sqlite3_free(target);
 }

@@ -49,7 +49,7 @@ REQUESTS = {
     "raft_client_query_async": REQUEST,
 }
 # They need a callback that is running: raft-ffi/tests/machine.c calls them.
-REPLIES = {"raft_reply_write": Expectation(), "raft_reply_fail": Expectation()}
+REPLIES = {name: Expectation() for name in ("raft_reply_write", "raft_reply_fail", "raft_reply_set_digest")}
 SETTERS = {
     "raft_node_config_set_state_machine": Expectation(),
     "raft_node_config_add_state_machine": Expectation(),

@@ -1,10 +1,12 @@
 """Restarts of C state machines on disk: raft-ffi/tests/resume.c, and the example with SQLite."""
 
 import functools
+import re
 import shutil
 import socket
 import sqlite3
 import subprocess
+import tempfile
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
@@ -14,7 +16,7 @@ import pytest
 from raft_harness import MakeCluster
 from raft_harness.c_node import CNode
 from raft_harness.c_toolchain import EXAMPLES, prefix, require_tools
-from raft_harness.cli import raft_server
+from raft_harness.cli import CommandResult, raft_server, run_client
 from raft_harness.cluster import Cluster, Node
 from raft_harness.ports import free_ports
 from raft_harness.process import REPOSITORY
@@ -176,8 +178,37 @@ def test_a_start_skips_the_unfinished_snapshot_that_an_object_has_passed(node: S
     node.add("b")
     node.restart()
     assert node.total("b") == Total(1, applied=0)
-    assert node.total("a") == Total(1, applied=0, opened=2), "files that cannot be copied are replaced"
+    assert node.total("a") == Total(1, applied=0), "a failed copy keeps the files"
     assert "snapshot_failed" not in node.problem_codes()
+
+
+def test_the_advice_after_a_failed_copy_rebuilds_the_files(node: SumsNode) -> None:
+    node.add()
+    node.snapshot()
+    node.add()
+    failure = node.inject("fail-copy")
+    advice = re.search(
+        r"stop the node, delete (\S+) and start it", node.http.post("/api/snapshot", {}).body.decode()
+    )
+    assert advice
+    failure.unlink()
+    assert node.stop() == 0
+    shutil.rmtree(advice[1])
+    node.cluster.start()
+    assert node.total() == Total(2, applied=1)
+    node.snapshot()
+
+
+@pytest.mark.parametrize("releases", [True, False])
+def test_a_save_has_to_release_what_the_previous_one_prepared_for_copy(
+    node: SumsNode, releases: bool
+) -> None:
+    if not releases:
+        node.inject("keep-checkpoint")
+    node.add()
+    node.restart()
+    assert (node.http.post("/api/snapshot", {}).status == 200) == releases
+    assert ("object_failed" in node.problem_codes()) != releases
 
 
 def test_a_stop_does_not_save_a_halted_object(node: SumsNode) -> None:
@@ -226,23 +257,108 @@ def test_a_follower_resumes_before_and_after_it_installs_a_snapshot(make_cluster
     cluster.assert_stores_equal()
 
 
-class WordsNode(SumsNode):
-    def command(self) -> list[str | Path]:
-        return [self.cluster.directory / "word_count", self.node_id, str(self.port), self.cluster.peers]
-
-
-def test_the_example_with_sqlite(make_cluster: MakeCluster) -> None:
+@functools.cache
+def words_program(*edits: tuple[str, str]) -> Path:
+    """The example, after these replacements in its source."""
     require_tools("cc")
     header = subprocess.run(
         ["cc", "-E", "-"], input=b"#include <sqlite3.h>", capture_output=True, check=False
     )
     if header.returncode:
         pytest.skip(not_installed(["libsqlite3-dev"]))
-    cluster = make_cluster(1)
-    node = cluster.nodes[0] = WordsNode(cluster, "node_0", cluster[0].port)
-    program = cluster.directory / "word_count"
-    prefix().compile(EXAMPLES / "word_count.c", program, "cc", "-std=c99", libraries=["-lsqlite3"])
-    cluster.start()
+    text = (EXAMPLES / "word_count.c").read_text()
+    for old, new in edits:
+        assert text.count(old) == 1, old
+        text = text.replace(old, new)
+    source = Path(tempfile.mkdtemp(dir=prefix().directory), "word_count.c")
+    source.write_text(text)
+    return prefix().compile(source, source.with_suffix(""), "cc", "-std=c99", libraries=["-lsqlite3"])
+
+
+# Every command also counts the word "all", which changes no result.
+COUNT_ALL = "INSERT INTO words VALUES ('all', 1) ON CONFLICT DO UPDATE SET count = count + 1"
+CHANGED_APPLY = (
+    "if (!change(((words *)user_data)->db, sql,",
+    f'if (!change(((words *)user_data)->db, "{COUNT_ALL}", NULL, commands[n].reply) || '
+    "!change(((words *)user_data)->db, sql,",
+)
+NO_DIGEST = ("raft_reply_set_digest(reply, hash)", "(void)hash")
+OTHER_DIGEST = ("raft_reply_set_digest(reply, hash)", "raft_reply_set_digest(reply, ~hash)")
+VERSION_2 = (".version = 1", ".version = 2")
+
+
+class WordsNode(SumsNode):
+    edits: tuple[tuple[str, str], ...] = ()
+
+    def command(self) -> list[str | Path]:
+        return [words_program(*self.edits), self.node_id, str(self.port), self.cluster.peers]
+
+    def deploy(self, *edits: tuple[str, str]) -> None:
+        self.edits = edits
+        self.restart()
+
+    def count(self, word: str) -> int:
+        reply = self.http.post(f"/api/query?timeout_ms={TIMEOUT * 1000:.0f}", word.encode(), OCTETS)
+        assert reply.status == 200, reply
+        return int(reply.body)
+
+    @property
+    def current(self) -> Path:
+        return self.data / "database-words/current"
+
+
+class WordsCluster(Cluster):
+    words: list[WordsNode]
+
+    def _make_nodes(self, size: int) -> list[Node]:
+        self.words = [WordsNode(self, f"node_{n}", port) for n, port in enumerate(free_ports(size))]
+        return list(self.words)
+
+    def client(self, *arguments: str) -> CommandResult:
+        return run_client(",".join(node.address for node in self.alive), *arguments)
+
+    def counts(self, word: str = "all") -> list[int]:
+        return [node.count(word) for node in self.words]
+
+    def add(self, word: str = "raft") -> None:
+        done = self.client("propose", "--bytes", word)
+        assert done.code == 0, done
+        self.wait_settled()
+
+    def deploy_in_turn(self, *edits: tuple[str, str]) -> None:
+        for node in self.words:
+            node.deploy(*edits)
+            self.add()
+
+    def snapshot(self) -> None:
+        """Returns once all running nodes have a snapshot at the same new index."""
+        before = max(node.status()["snapshot_index"] for node in self.alive)
+        assert self.client("snapshot").code == 0
+        for node in self.alive:
+            eventually(lambda: node.status()["snapshot_index"] > before, f"{node} has it")  # noqa: B023
+
+    def assert_no_difference(self) -> None:
+        self.snapshot()
+        # The digests reach the peers before this command does.
+        self.add()
+        for node in self.alive:
+            assert not {"copies_differ", "object_failed", "replica_replaced"} & set(node.problem_codes())
+
+    def repair_from(self, node: Node, *options: str) -> CommandResult:
+        return self.client("repair-object", "words", "--from", node.node_id, *options)
+
+
+def start_words(make_cluster: MakeCluster, *edits: tuple[str, str], size: int = 3) -> WordsCluster:
+    cluster = make_cluster(size, kind=WordsCluster)
+    assert isinstance(cluster, WordsCluster)
+    for node in cluster.words:
+        node.edits = edits
+    return cluster.start()
+
+
+def test_the_example_with_sqlite(make_cluster: MakeCluster) -> None:
+    cluster = start_words(make_cluster, size=1)
+    node = cluster.words[0]
     assert [node.ask(word) for word in ("?raft", "raft", "raft")] == ["0", "1", "2"]
     node.snapshot()
     assert node.ask("raft") == "3"
@@ -278,3 +394,114 @@ def test_a_saved_state_from_another_history_is_not_served(node: SumsNode, tmp_pa
     node.kill()
     node.cluster.start()
     assert node.total().sum == 1
+
+
+def test_one_node_with_a_changed_apply_heals(make_cluster: MakeCluster) -> None:
+    cluster = start_words(make_cluster)
+    node = cluster.words[2]
+    node.deploy(CHANGED_APPLY)
+    cluster.add()
+    node.deploy()
+    assert cluster.counts() == [0, 0, 1]
+    cluster.client("snapshot")
+    eventually(lambda: "replica_replaced" in node.problem_codes(), "it has healed")
+    assert cluster.counts() == [0, 0, 0]
+    node.restart()
+    assert cluster.counts() == [0, 0, 0]
+
+
+def test_the_advice_after_a_changed_apply_on_all_nodes_repairs_them(make_cluster: MakeCluster) -> None:
+    cluster = start_words(make_cluster)
+    cluster.deploy_in_turn(CHANGED_APPLY)
+    cluster.snapshot()
+    for node in cluster:
+        eventually(lambda: "copies_differ" in node.problem_codes(), "it is reported")  # noqa: B023
+    read = [run_client(node.address, "query", "--bytes", "all", "--consistency", "stale") for node in cluster]
+    assert [int(it.out) for it in read] == [3, 2, 1]
+    advice = next(it["advice"] for it in cluster[0].why()["reasons"] if it["code"] == "copies_differ")
+    command = re.findall("`client (.*?)`", advice)[0].replace("NAME", "words").replace("NODE", "node_1")
+    done = cluster.client(*command.split())
+    assert (done.code, done.out) == (0, "replaced words on node_0, node_2 with the state of node_1\n"), done
+    assert cluster.counts() == [2, 2, 2]
+    cluster.deploy_in_turn(CHANGED_APPLY)
+    assert cluster.counts() == [5, 5, 5]
+    assert cluster.repair_from(cluster[0]).out.startswith("no available replica")
+
+
+def test_correct_replicas_never_differ(make_cluster: MakeCluster) -> None:
+    cluster = start_words(make_cluster)
+    cluster.assert_no_difference()
+    first, second, third = cluster.words
+    for word in ("zebra", "ant", "long" * 5000):
+        cluster.add(word)
+    first.restart()
+    second.kill()
+    cluster.start().assert_no_difference()
+
+    assert third.stop() == 0
+    (old_file := third.current / "old").touch()
+    for _ in range(3):
+        cluster.assert_no_difference()
+    cluster.start().wait_settled()
+    assert not old_file.exists(), "a snapshot has replaced the files"
+    cluster.assert_no_difference()
+
+    assert first.stop() == 0
+    with closing(sqlite3.connect(first.current / "words.db", isolation_level=None)) as database:
+        database.executescript("UPDATE words SET rowid = -rowid; VACUUM")
+    cluster.start()
+    assert not first.current.with_name("previous").exists(), "it has kept the files"
+    cluster.assert_no_difference()
+    assert cluster.repair_from(first).out.startswith("no available replica")
+
+
+def test_a_deployment_that_adds_the_digest_reports_no_difference(make_cluster: MakeCluster) -> None:
+    cluster = start_words(make_cluster, NO_DIGEST)
+    first = cluster.words[0]
+    assert "can be compared" in cluster.repair_from(first).err
+    for node in cluster.words:
+        node.deploy()
+        cluster.assert_no_difference()
+        if node is first:
+            assert cluster.client("transfer", first.node_id).code == 0
+            reply = first.http.post("/api/repair?timeout_ms=2000", {"object": "words", "from": first.node_id})
+            assert re.search(rb"\[node_1, node_2\].*computes its digest", reply.body), reply
+    assert cluster.repair_from(first).code == 0
+
+
+def test_a_version_that_changes_the_digest_reports_no_difference(make_cluster: MakeCluster) -> None:
+    cluster = start_words(make_cluster)
+    for node in cluster.words:
+        node.deploy(OTHER_DIGEST, VERSION_2)
+        cluster.assert_no_difference()
+    assert cluster.repair_from(cluster[0]).out.startswith("no available replica")
+
+
+def test_without_a_digest_a_rebuild_on_every_node_makes_them_equal(make_cluster: MakeCluster) -> None:
+    cluster = start_words(make_cluster, NO_DIGEST)
+    cluster.add()
+    cluster.snapshot()
+    cluster.deploy_in_turn(NO_DIGEST, CHANGED_APPLY)
+    for node in cluster.words:
+        node.deploy(NO_DIGEST)
+    assert cluster.counts() == [3, 2, 1]
+    for node in cluster.words:
+        assert node.stop() == 0
+        shutil.rmtree(node.current)
+        cluster.start()
+    assert (cluster.counts(), cluster.counts("raft")) == ([0, 0, 0], [4, 4, 4])
+
+
+def test_without_a_digest_wiping_the_others_repairs_them_after_a_snapshot(make_cluster: MakeCluster) -> None:
+    cluster = start_words(make_cluster, NO_DIGEST)
+    cluster.deploy_in_turn(NO_DIGEST, CHANGED_APPLY)
+    cluster.snapshot()
+    assert cluster.counts() == [3, 2, 1]
+    right = cluster.words[1]
+    assert cluster.client("transfer", right.node_id).code == 0
+    cluster.snapshot()
+    for node in cluster.others(right):
+        assert node.stop() == 0
+        node.wipe()
+        cluster.start()
+    assert (cluster.counts(), cluster.counts("raft")) == ([2, 2, 2], [3, 3, 3])

@@ -123,7 +123,8 @@ impl StateMachineAdapter {
         let StateStorage::OnDisk(callbacks) = self.storage else {
             return (Box::new(run) as Box<dyn Hosted>).into();
         };
-        Machine::on_disk(&self.name, on_disk::OnDiskRun { run, callbacks }).with_version(self.version)
+        let run = on_disk::OnDiskRun { run, callbacks, digest: Arc::default() };
+        Machine::on_disk(&self.name, run).with_version(self.version)
     }
 
     fn next_run(self: &Arc<StateMachineAdapter>) -> StateMachineRun {

@@ -70,6 +70,7 @@ static void query(void *user_data, const void *question, size_t size, raft_reply
         CHECK(raft_reply_fail(reply, "there is nobody") == RAFT_OK);
         return;
     }
+    CHECK(raft_reply_set_digest(NULL, 1) == RAFT_NULL_ARGUMENT && raft_reply_set_digest(reply, 1) == RAFT_OK);
     CHECK(raft_reply_write(reply, question, size) == RAFT_OK);
     CHECK(raft_reply_write(reply, &((counter *)user_data)->value, sizeof(long)) == RAFT_OK);
 }

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use raft_fork::sync::Mutex;
 use raft_node::machine::{Committed, CopyTask, OnDisk};
 
 use super::{AlignedBytes, CallbackState, StateMachineAdapter, StateMachineRun, StateStorage, missing};
@@ -48,10 +49,11 @@ impl StateMachineAdapter {
         }
     }
 
-    fn pass_text(&self, callback: TextCallback, text: &[u8]) -> Result<Bytes, String> {
-        let text = AlignedBytes::new(text);
+    fn pass_text(&self, callback: TextCallback, text: &[u8]) -> raft_reply {
+        let (text, mut reply) = (AlignedBytes::new(text), raft_reply::default());
         // SAFETY: the host allows the call on this thread, and the text and the reply live until it returns.
-        self.reply(|user_data, reply| unsafe { callback(user_data, text.data().cast(), reply) })
+        self.call(|user_data| unsafe { callback(user_data, text.data().cast(), &raw mut reply) });
+        reply
     }
 }
 
@@ -59,6 +61,8 @@ impl StateMachineAdapter {
 pub(super) struct OnDiskRun {
     pub(super) run: StateMachineRun,
     pub(super) callbacks: OnDiskCallbacks,
+    /// What the last `copy` has set.
+    pub(super) digest: Arc<Mutex<Option<u64>>>,
 }
 
 impl OnDisk for OnDiskRun {
@@ -67,7 +71,7 @@ impl OnDisk for OnDiskRun {
             // An earlier run may have been abandoned while its state was open.
             adapter.close(state);
             state.is_open = true;
-            adapter.pass_text(self.callbacks.open, folder.as_os_str().as_bytes())
+            adapter.pass_text(self.callbacks.open, folder.as_os_str().as_bytes()).into_written()
         })?;
         Ok((!mark.is_empty()).then(|| String::from_utf8_lossy(&mark).into_owned()))
     }
@@ -81,17 +85,24 @@ impl OnDisk for OnDiskRun {
     }
 
     fn save(&mut self, mark: &str) -> Result<(), String> {
-        self.run.with(|adapter, _| adapter.pass_text(self.callbacks.save, mark.as_bytes()).map(drop))
+        self.run
+            .with(|adapter, _| adapter.pass_text(self.callbacks.save, mark.as_bytes()).into_written())
+            .map(drop)
     }
 
     fn copy(&mut self, folder: PathBuf) -> CopyTask {
         let run = StateMachineRun { adapter: Arc::clone(&self.run.adapter), number: self.run.number };
-        let copy = self.callbacks.copy;
+        let (copy, digest) = (self.callbacks.copy, Arc::clone(&self.digest));
         Box::new(move || {
             let _copying = run.adapter.copying.lock();
             run.check_current()?;
-            run.adapter.pass_text(copy, folder.as_os_str().as_bytes()).map(drop)
+            *digest.lock() = run.adapter.pass_text(copy, folder.as_os_str().as_bytes()).into_digest()?;
+            Ok(())
         })
+    }
+
+    fn digest_of_copy(&self) -> Option<u64> {
+        *self.digest.lock()
     }
 
     fn close(&mut self) {
