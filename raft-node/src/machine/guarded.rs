@@ -183,11 +183,13 @@ impl GuardedMachine {
         self.running.failure().or_else(|| self.machine.snapshot_problem())
     }
 
-    pub(super) fn snapshot_digest(&self) -> Option<SnapshotDigest> {
-        Some(SnapshotDigest {
-            code: self.running.code.unwrap_or_default(),
-            ..self.machine.snapshot_digest()?
-        })
+    pub(super) fn snapshot_digest(&mut self) -> Option<SnapshotDigest> {
+        // A new version may hash differently, and without a fingerprint its peers could not tell.
+        if self.running.code.is_none() && self.running.latest > self.running.current().max(1) {
+            return None;
+        }
+        let digest = self.guard(CallKind::Snapshot, |machine| machine.snapshot_digest())??;
+        Some(SnapshotDigest { code: self.running.code.unwrap_or_default(), ..digest })
     }
 
     /// A snapshot replaces a failed state. If the user's code cannot read one, the other parts still take it.

@@ -51,6 +51,10 @@ impl MachineSet {
         MachineSet { store: Box::new(store), objects: machine.objects }
     }
 
+    pub(crate) fn has_objects(&self) -> bool {
+        !self.objects.is_empty()
+    }
+
     /// Checks the names and versions.
     ///
     /// # Errors

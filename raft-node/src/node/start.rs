@@ -13,7 +13,7 @@ use raft_core::replica::{Options, RecoveredState, Replica};
 use raft_core::types::{Level, Time};
 use raft_fork::sync::Mutex;
 use raft_platform::clock::request_precise_timers;
-use tokio::runtime::Runtime;
+use tokio::runtime::{Builder, Runtime};
 use tokio::sync::{mpsc, watch};
 
 use super::driver::{self, Driver};
@@ -53,6 +53,23 @@ struct ThreadState {
     lifecycle: watch::Sender<Lifecycle>,
 }
 
+/// The runtimes that end with a node.
+struct Runtimes {
+    node: Runtime,
+    /// For the objects, if the caller has none. They cannot share the node's: its thread waits for some of
+    /// their calls, which may in turn wait for a timer or a socket.
+    objects: Option<Runtime>,
+}
+
+impl Runtimes {
+    fn new(with_objects: bool) -> std::io::Result<Runtimes> {
+        let _opening = raft_fork::ForkGuard::begin();
+        let node = Builder::new_current_thread().enable_all().build()?;
+        let start = || workers(Builder::new_multi_thread().thread_name("raft-tasks"), 1);
+        Ok(Runtimes { node, objects: with_objects.then(start).transpose()? })
+    }
+}
+
 /// Background tasks that use the node's handle. Their modules import this one, so the caller passes them in.
 #[derive(Clone, Copy)]
 pub(crate) struct NodeTasks {
@@ -73,14 +90,14 @@ impl Node {
         let callers_runtime = tokio::runtime::Handle::try_current();
         // Use another thread to write files: the caller's thread may get SIGXFSZ when a file is too large.
         let thread = threads::spawn("raft-open", move || {
-            let opening = raft_fork::ForkGuard::begin();
-            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-            drop(opening);
-            // The objects' threads inherit this, so that they can spawn tasks.
-            let objects_runtime = callers_runtime.unwrap_or_else(|_| runtime.handle().clone());
-            let _context = objects_runtime.enter();
-            let id = config.node_id.clone();
-            threads::inside(&id, || start_here(runtime, tasks, config, &options, machines))
+            threads::inside(&config.node_id.clone(), || {
+                let runtimes = Runtimes::new(callers_runtime.is_err() && machines.has_objects())?;
+                // The objects' threads inherit this, so that they can spawn tasks.
+                let own = runtimes.objects.as_ref().unwrap_or(&runtimes.node);
+                let objects_runtime = callers_runtime.unwrap_or_else(|_| own.handle().clone());
+                let _context = objects_runtime.enter();
+                start_here(runtimes, tasks, config, &options, machines)
+            })
         })?;
         thread.join().unwrap_or_else(|panic| resume_unwind(panic))
     }
@@ -105,7 +122,7 @@ fn complete(
 }
 
 fn start_here(
-    runtime: Runtime,
+    runtimes: Runtimes,
     tasks: NodeTasks,
     mut config: Config,
     server: &ServerOptions,
@@ -173,7 +190,7 @@ fn start_here(
     let node = Node { shared: Arc::new(shared), caller: Caller::Member };
     let parts =
         ThreadState { node: node.clone(), replica, recorder, disk, completions, inbox, listeners, lifecycle };
-    *node.shared.thread.lock() = Some(spawn(runtime, parts, tasks, end)?);
+    *node.shared.thread.lock() = Some(spawn(runtimes, parts, tasks, end)?);
     Ok(node)
 }
 
@@ -238,7 +255,7 @@ fn machine_notifier(inbox: &mpsc::Sender<Input>) -> impl Fn(MachineEvent) + Send
 
 /// Runs the node in its own thread, which drops `end` at its end.
 fn spawn(
-    runtime: Runtime,
+    Runtimes { node: runtime, objects }: Runtimes,
     parts: ThreadState,
     tasks: NodeTasks,
     end: watch::Sender<()>,
@@ -258,7 +275,7 @@ fn spawn(
                 lifecycle.send_replace(Lifecycle::Failed(describe_panic(&*panic)));
             }
         }
-        runtime.shutdown_timeout(RUNTIME_SHUTDOWN_TIMEOUT);
+        objects.into_iter().chain([runtime]).for_each(|it| it.shutdown_timeout(RUNTIME_SHUTDOWN_TIMEOUT));
         saved.send_replace(true);
         drop(end);
     })?;
@@ -301,7 +318,8 @@ async fn run(parts: ThreadState, tasks: NodeTasks) -> Option<Runtime> {
             }
         }
     };
-    let workers = match (config.io_threads > 0).then(|| workers(config.io_threads)).transpose() {
+    let start_workers = || workers(&mut Builder::new_multi_thread(), config.io_threads);
+    let workers = match (config.io_threads > 0).then(start_workers).transpose() {
         Ok(workers) => workers,
         Err(error) => {
             lifecycle
@@ -347,9 +365,8 @@ async fn run(parts: ThreadState, tasks: NodeTasks) -> Option<Runtime> {
     workers
 }
 
-/// Starts threads for sockets.
-fn workers(count: usize) -> std::io::Result<Runtime> {
-    let mut builder = tokio::runtime::Builder::new_multi_thread();
+/// Starts a runtime with worker threads.
+fn workers(builder: &mut Builder, count: usize) -> std::io::Result<Runtime> {
     threads::start_runtime(builder.worker_threads(count).on_thread_start(threads::inherited()).enable_all())
 }
 
