@@ -114,9 +114,11 @@ def test_two_modules_move_a_packaged_application(project: Project) -> None:
 def test_local_settings_move_a_package_that_reads_a_setting_during_its_import(project: Project) -> None:
     project.append("mysite/__init__.py", "from django.conf import settings\nsettings.CELERY_BROKER_URL\n")
     project.append("mysite/settings.py", "from .local_settings import *\n")
-    project.append("mysite/local_settings.py", FILES["raft_settings.py"])
+    imports, _, rest = FILES["raft_settings.py"].partition("\n\n")
+    project.append("mysite/local_settings.py", f"{imports}\nTIME_ZONE = 'Europe/Oslo'\n{rest}")
     project.env["DJANGO_SETTINGS_MODULE"] = "mysite.settings"
     project.python("-c", USE_EVERYTHING)
+    project.python("-c", "import mysite.settings as it; assert it.TIME_ZONE == 'Europe/Oslo'")
 
 
 @pytest.mark.parametrize("engine", ["db", "cached_db", "cache"])
