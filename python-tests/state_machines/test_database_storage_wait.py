@@ -19,6 +19,11 @@ class ImpatientLedger(Ledger):
         connection.execute("PRAGMA busy_timeout = 10")
 
 
+class PatientLedger(Ledger):
+    def configure(self, connection):
+        connection.execute(f"PRAGMA busy_timeout = {TIMEOUT * 2000:.0f}")
+
+
 @pytest.fixture
 def cluster(tmp_path):
     with ObjectCluster(tmp_path, 3) as cluster:
@@ -66,6 +71,14 @@ def test_a_call_through_the_locked_leader_is_applied_once(cluster, caller):
             (ledgers[0] if caller == "node" else proxy).add(number)
         assert latest(ledgers[1]).numbers() == [1, 2, 3]
     assert latest(ledgers[0]).numbers() == [1, 2, 3]
+
+
+@pytest.mark.full
+def test_a_long_busy_timeout_does_not_delay_the_takeover(cluster):
+    ledgers = start(cluster, PatientLedger)
+    with locked(cluster, 0):
+        ledgers[1].add(2)
+    assert latest(ledgers[0]).numbers() == [1, 2]
 
 
 @pytest.mark.full

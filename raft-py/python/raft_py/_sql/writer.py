@@ -123,7 +123,7 @@ class Writer(DatabaseFile):
         """The statement of this command that failed last."""
         self.statement, self.statement_count = "", 0
         """The latest statement of this command, and how many it has begun."""
-        self._is_migrating = self._keys_are_suspended = False
+        self._is_migrating = self._keys_are_suspended = self._has_short_busy_timeout = False
         self._known_rules: dict[type[SqlRules], Any] = {}
         self._rules = self.rules(SqlRules)
         self._triggers: ChangeTriggers | None = None
@@ -235,6 +235,13 @@ class Writer(DatabaseFile):
         )
         self._refuse(refusal)
         return sqlite3.SQLITE_DENY if refusal else sqlite3.SQLITE_OK
+
+    def limit_busy_timeout(self, milliseconds: int) -> None:
+        """Shortens the wait for another connection's lock. Only the first call has an effect."""
+        if not self._has_short_busy_timeout:
+            ((configured,),) = self.run_internal("PRAGMA busy_timeout")
+            self.run_internal(f"PRAGMA busy_timeout = {min(configured, milliseconds)}")
+            self._has_short_busy_timeout = True
 
     def begin(self, *, is_migration: bool = False) -> None:
         """Begins a transaction. In a migration, foreign keys are checked only at the end and have no actions:
