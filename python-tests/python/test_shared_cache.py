@@ -148,7 +148,8 @@ def test_a_value_above_the_size_limits_is_compressed(node: RaftNode, max_bytes: 
 
 
 @pytest.mark.full
-def test_small_and_incompressible_values_are_only_pickled() -> None:
+def test_small_and_incompressible_values_are_only_pickled(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delattr(cache_entries, "_CallWhenLoaded")  # They are not even compressed in vain.
     for value in (bytes(1_000_000), random.randbytes(1_100_000)):
         assert cache_entries.encode(value) == cache_entries.pickled(value)
 

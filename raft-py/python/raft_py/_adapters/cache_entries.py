@@ -36,6 +36,8 @@ _PICKLE_PROTOCOL = 5
 _KEY_OVERHEAD = 256
 # A longer pickle is compressed, because it is near the default maximum value size or above it.
 _MAX_UNCOMPRESSED_BYTES = 1 << 20
+# Compressing random bytes is slow and gains nothing. So many samples of this size are tried first.
+_SAMPLES, _SAMPLE_BYTES = 16, 4096
 
 
 class Expiry(NamedTuple):
@@ -128,10 +130,16 @@ def encode(value: Any) -> bytes | int:
     """Returns the content of an entry."""
     if type(value) is int and -(2**63) <= value < 2**63:
         return value
-    if len(content := pickled(value)) <= _MAX_UNCOMPRESSED_BYTES:
+    if len(content := pickled(value)) <= _MAX_UNCOMPRESSED_BYTES or not _is_compressible(content):
         return content
     decompressed = _CallWhenLoaded(zlib.decompress, zlib.compress(content, zlib.Z_BEST_SPEED))
     return min(content, pickled(_CallWhenLoaded(pickle.loads, decompressed)), key=len)
+
+
+def _is_compressible(content: bytes) -> bool:
+    starts = range(0, len(content), len(content) // _SAMPLES)
+    sample = b"".join(content[start : start + _SAMPLE_BYTES] for start in starts)
+    return len(zlib.compress(sample, zlib.Z_BEST_SPEED)) < len(sample) * 0.98
 
 
 def pickled(value: Any) -> bytes:
