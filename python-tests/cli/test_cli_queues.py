@@ -64,6 +64,7 @@ def test_celery(client_cli: Cli, prefix: str | None) -> None:
     assert ("Celery tasks" in title, "FAILURE" in task, error) == (True, True, "  OSError: no printer")
     assert frame.endswith("in report")
     assert "report[third] args=['eve']" in client_cli.ok("queue", "jobs", name, "--state=waiting")
+    assert "no unacknowledged" in client_cli.ok("queue", "jobs", name, "--state=unacknowledged")
 
 
 def test_celery_queues_have_their_own_table(client_cli: Cli, client: RaftClient) -> None:

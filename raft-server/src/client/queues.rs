@@ -14,6 +14,9 @@ use super::{escape, format};
 use crate::failure::Failure;
 use crate::text_table::align_columns;
 
+/// The states of jobs, and then the names that two of them have in Celery's queues.
+const STATES: [&str; 6] = ["waiting", "running", "delayed", "failed", "unacknowledged", "malformed"];
+
 /// The subcommands of `client queue`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum QueueCommand {
@@ -28,7 +31,7 @@ pub(crate) enum QueueCommand {
         /// The queue's name
         queue: String,
         /// Which jobs
-        #[arg(long, default_value = "failed", value_parser = ["waiting", "running", "delayed", "failed"])]
+        #[arg(long, default_value = "failed", value_parser = STATES)]
         state: String,
         /// Continue after this job
         #[arg(long, value_name = "ID")]
@@ -153,6 +156,7 @@ async fn jobs(
     state: &str,
     after: Option<String>,
 ) -> Result<(String, Json), Failure> {
+    let state = STATES.into_iter().find(|it| state_name(it, true) == state).unwrap_or(state);
     let after = encoded(&padded(&after.unwrap_or_default()));
     let path = format!("/api/queues/jobs?queue={}&state={state}&after={after}", encoded(queue));
     let page = send(store, Request::Get { path: &path }).await?;

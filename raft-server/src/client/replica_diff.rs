@@ -44,7 +44,10 @@ pub(super) async fn run(
         let document = json!({ "index": index, "columns": columns, "rows": rows });
         return print(&format::line(escape::json(&document.to_string())));
     } else if rows.is_empty() {
-        return print(&format::line(format!("no difference in the snapshot of log index {index}")));
+        return print(&format::line(format!(
+            "no difference in the snapshot of log index {index}. To include later commands, run \
+             `client snapshot`, and retry"
+        )));
     }
     let escaped = |row: &Vec<String>| row.iter().map(|text| escape::cell(text)).collect::<Vec<String>>();
     print(align_columns(&std::iter::once(&columns).chain(&rows).map(escaped).collect::<Vec<_>>()).as_bytes())

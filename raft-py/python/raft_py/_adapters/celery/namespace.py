@@ -67,6 +67,6 @@ def explaining_size(what: str, encoded: str | bytes) -> Iterator[None]:
         yield
     except TooLargeError as error:
         raise TooLargeError(
-            f"cannot store {what}, which takes {len(encoded)} bytes when encoded: {error}. Keep large data "
-            "elsewhere, and pass a reference to it"
+            f"cannot store {what}, which takes {len(encoded)} bytes when encoded: {error}. If it has large "
+            "data, keep that elsewhere, and pass a reference to it"
         ) from None
