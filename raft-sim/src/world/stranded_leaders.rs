@@ -1,5 +1,6 @@
-//! Runs in which each leader is partitioned with a minority, just after it has committed a write. The majority
-//! elects another leader and writes, while clients read at all servers. The reads must be linearizable.
+//! Runs in which each leader is partitioned with a minority, just after it has committed a write. The
+//! majority elects another leader and writes, while clients read at all servers. The reads must be
+//! linearizable.
 //!
 //! The main run rarely gets there: a partitioned leader soon steps down, and a new one soon commits an entry.
 
