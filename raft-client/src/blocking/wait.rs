@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
 use std::thread::{self, JoinHandle, Thread};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures_util::FutureExt;
 use raft_fork::sync::Mutex;
@@ -28,6 +28,9 @@ const INTERRUPT_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// How long the I/O thread keeps running once no calls overlap.
 const IO_THREAD_IDLE_TIMEOUT: Duration = Duration::from_millis(200);
 
+/// After a longer pause, a call first lets the runtime poll its sockets.
+const POLL_SOCKETS_AFTER: Duration = Duration::from_millis(10);
+
 /// The runtime on which blocking calls run.
 ///
 /// A single blocked thread drives the sockets itself, so that no other thread has to be woken. With several,
@@ -45,6 +48,8 @@ pub struct Waiter {
 #[derive(Debug)]
 struct ConcurrentCalls {
     calls: AtomicUsize,
+    /// When the latest call began.
+    last_call: Mutex<Instant>,
     /// Whether calls have overlapped since the I/O thread last checked.
     overlapped: AtomicBool,
     io_thread: Mutex<Option<JoinHandle<()>>>,
@@ -58,11 +63,18 @@ impl ConcurrentCalls {
     fn new() -> ConcurrentCalls {
         ConcurrentCalls {
             calls: AtomicUsize::new(0),
+            last_call: Mutex::new(Instant::now()),
             overlapped: AtomicBool::new(false),
             io_thread: Mutex::default(),
             shutdown: Notify::new(),
             stopped: Semaphore::new(0),
         }
+    }
+
+    /// Notes the start of a call, and returns whether the runtime may have been idle for long.
+    fn begins_after_pause(&self) -> bool {
+        let now = Instant::now();
+        now.duration_since(std::mem::replace(&mut *self.last_call.lock(), now)) > POLL_SOCKETS_AFTER
     }
 
     /// Adds a call. Starts the I/O thread if there are others.
@@ -187,7 +199,15 @@ impl Waiter {
             return Err(Failure::forked());
         }
         self.check_running()?;
-        let mut work = pin!(self.unless_stopped(work.map(Ok)));
+        // The runtime does not run between calls, so it has not noticed if a node has closed a connection. A
+        // request on that would count as possibly sent, and a refusal of its retry as an unknown outcome.
+        let was_idle = self.concurrent.as_ref().is_some_and(|concurrent| concurrent.begins_after_pause());
+        let mut work = pin!(self.unless_stopped(async {
+            if was_idle {
+                yield_now().await;
+            }
+            work.map(Ok).await
+        }));
         let mode = BlockingMode::here()?;
         let runtime = self.runtime.as_ref().expect("it is there until it is dropped");
         let _in_flight = self.concurrent.as_ref().map(|concurrent| concurrent.enter(runtime));

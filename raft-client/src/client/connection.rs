@@ -56,7 +56,6 @@ pub(super) struct Http1Connection {
     pub(super) peer: Option<SocketAddr>,
     /// The runtime that drives it.
     pub(super) runtime: runtime::Id,
-    pub(super) last_used: Instant,
 }
 
 /// How the client ends a connection.
@@ -420,7 +419,7 @@ impl Endpoint {
                 *refusal.lock() = describe_rejection_with(&error, advice);
             }
         });
-        Ok(Http1Connection { http, peer, runtime: Handle::current().id(), last_used: Instant::now() })
+        Ok(Http1Connection { http, peer, runtime: Handle::current().id() })
     }
 }
 

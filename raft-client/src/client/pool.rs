@@ -12,7 +12,6 @@ use std::time::Duration;
 
 use raft_fork::sync::Mutex;
 use tokio::runtime::{Handle, Id};
-use tokio::task::yield_now;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::api_request::ApiRequest;
@@ -24,8 +23,6 @@ use crate::system::single_flight::SingleFlight;
 
 /// The maximum number of idle connections to keep.
 const MAX_IDLE_CONNECTIONS: usize = 64;
-/// A connection that was idle for longer is checked for a close before it is used.
-const CHECK_IDLE_AFTER: Duration = Duration::from_millis(10);
 /// The time limit for opening a [`MultiplexedConnection`].
 const UPGRADE_TIMEOUT: Duration = Duration::from_millis(500);
 /// An address that has not completed the upgrade after this time is avoided. Calls then fail over shortly
@@ -93,7 +90,7 @@ impl Pools {
         let pool = self.of(connection.runtime);
         let mut idle = pool.idle.lock();
         if !connection.http.is_closed() && idle.len() < MAX_IDLE_CONNECTIONS {
-            idle.push(Http1Connection { last_used: Instant::now(), ..connection });
+            idle.push(connection);
         }
     }
 
@@ -128,11 +125,6 @@ impl Pool {
                 let position = idle.iter().rposition(|idle| peer.is_none() || idle.peer == peer)?;
                 idle.remove(position)
             };
-            // The runtime of a blocking client does not run between calls. Let it poll its sockets: a request
-            // on a connection that the node has closed would count as possibly sent.
-            if connection.last_used.elapsed() > CHECK_IDLE_AFTER {
-                yield_now().await;
-            }
             if connection.http.ready().await.is_ok() {
                 return Some(connection);
             }
