@@ -109,6 +109,11 @@ impl Packet {
         )
     }
 
+    /// Whether a server tells a follower that it could not confirm its leadership for a read.
+    pub(crate) fn is_read_refusal(&self) -> bool {
+        matches!(self.message, Message::ReadIndexReply { index: None, .. })
+    }
+
     /// Whether the message can never change anything again. Examples are a reply for a past term, a refusal
     /// that brings no later term, and a request whose only answer is such a refusal. This relies on two
     /// facts: terms never decrease, except that a crash may undo one that was not durable, and a server

@@ -21,12 +21,15 @@ pub(crate) struct Schedule {
     pub(crate) partitioned: Option<ServerIndex>,
     /// One bit for each link whose messages wait until the network heals.
     delayed: u64,
+    /// How many more refusals of a follower's read arrive. Later ones are lost, because each causes a retry
+    /// with a new request ID, and so a new state.
+    read_refusals: u8,
 }
 
 impl Schedule {
     pub(crate) fn new(bounds: &Bounds) -> Schedule {
         let Bounds { deviations, elections, .. } = *bounds;
-        Schedule { deviations, elections, has_event: true, partitioned: None, delayed: 0 }
+        Schedule { deviations, elections, has_event: true, partitioned: None, delayed: 0, read_refusals: 1 }
     }
 
     pub(crate) fn delays(&self, packet: &Packet) -> bool {
@@ -35,6 +38,7 @@ impl Schedule {
 
     pub(crate) fn drops(&self, packet: &Packet) -> bool {
         self.partitioned.is_some_and(|server| server == packet.from || server == packet.to)
+            || (self.read_refusals == 0 && packet.is_read_refusal())
     }
 
     pub(crate) fn is_healthy(&self) -> bool {
@@ -47,6 +51,9 @@ impl Schedule {
             ActionKind::Timeout if !leads => self.elections = self.elections.saturating_sub(1),
             ActionKind::Wipe | ActionKind::Rollback { .. } | ActionKind::Administer(_) => {
                 self.has_event = false
+            }
+            ActionKind::Deliver(packet, _) if packet.is_read_refusal() => {
+                self.read_refusals = self.read_refusals.saturating_sub(1);
             }
             ActionKind::Delay(packet) => self.delayed |= link(packet),
             ActionKind::Partition => self.partitioned = Some(server),
