@@ -48,7 +48,7 @@ function decodeText(base64, isComplete) {
  * @param {string} base64 Bytes that are not valid text, such as a pickle.
  * @returns {string} The bytes for display: with `\xNN` escapes if they contain enough text, and otherwise in Base64.
  */
-export function readableBinary(base64) {
+function readableBinary(base64) {
   const decode = (character) => decodeURIComponent(Array.from(character, (byte) => `%${HEX[byte.charCodeAt(0)]}`).join(""));
   const escaped = (binary) => binary.replace(SPECIAL, (bytes) => (bytes.length > 1 ? decode(bytes) : `\\x${HEX[bytes.charCodeAt(0)]}`));
   const start = atob(base64).slice(0, SAMPLE_BYTES);
@@ -104,4 +104,12 @@ export function contentOf(base64, isComplete = true) {
   if (text === null) return { format: "base64", text: base64, summary: kubernetesType(base64) };
   const format = JSON_START.test(text) && (!isComplete || isJson(text)) ? "json" : "text";
   return { format, text, summary: null };
+}
+
+/**
+ * @param {Content} content
+ * @returns {string} The content for display.
+ */
+export function readable({ format, text }) {
+  return format === "base64" ? readableBinary(text) : text;
 }

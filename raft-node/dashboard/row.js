@@ -3,7 +3,7 @@
 // A row stays the same element while its value changes, so that focus, selection and an armed button stay where they
 // are. A key that was deleted here keeps its row, which offers it back: nothing moves under the pointer.
 
-import { contentOf, readableBinary } from "./bytes.js";
+import { contentOf, readable } from "./bytes.js";
 import { quoted } from "./changes.js";
 import { attribute, byId, bytes, h, hidden, isolated, number, text } from "./dom.js";
 import { isSecondClick, Outcomes, paragraphs } from "./outcome.js";
@@ -34,9 +34,10 @@ export function previewOf({ start, length, bytes: isBytes }) {
     return { kind, type: kind, source: start, shown: visibleJson(start), isWhole: sizeOf(start) >= length, hasParts };
   }
   const isWhole = base64Size(start) >= length;
-  const { format, text: source, summary } = contentOf(start, isWhole);
+  const content = contentOf(start, isWhole);
+  const { format, text: source, summary } = content;
   const type = (summary === null ? FORMAT_NAMES[format] : "protobuf, ") + bytes(length);
-  const shown = summary ?? visibleLines(format === "base64" ? readableBinary(source) : format === "json" ? source.trimEnd() : source);
+  const shown = summary ?? visibleLines(format === "json" ? source.trimEnd() : readable(content));
   return { kind: "bytes", type, source, shown, isWhole: isWhole && summary === null, hasParts: format === "json" };
 }
 

@@ -1,7 +1,7 @@
 // Values as they are: the text of JSON is shown and sent unchanged, because reading it with JavaScript's
 // numbers would turn 1.0 into 1 and lose digits.
 
-import { contentOf, readableBinary, toBase64 } from "./bytes.js";
+import { contentOf, readable, toBase64 } from "./bytes.js";
 
 const BYTES = /^\{\s*"\$base64"\s*:\s*"([A-Za-z0-9+/]*={0,2})"\s*\}$/;
 
@@ -97,8 +97,7 @@ export function visibleJson(json) {
 export function displayed(json) {
   const { kind, base64 } = kindOf(json);
   if (kind !== "bytes") return visibleJson(json);
-  const { format, text } = contentOf(base64);
-  return visibleLines(format === "base64" ? readableBinary(text) : text);
+  return visibleLines(readable(contentOf(base64)));
 }
 
 /** The beginning of a text, with no character cut in two. */
