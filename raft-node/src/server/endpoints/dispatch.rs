@@ -1,5 +1,6 @@
 //! Dispatches requests: finds the route, authenticates the caller and calls the handler.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -124,7 +125,7 @@ impl Api {
         connection: &ConnectionState,
     ) -> Response {
         let mut response = result.unwrap_or_else(|mut problem| {
-            problem.detail.to_mut().push_str(&self.node.error_suffix(problem.reason));
+            problem.detail += Cow::from(self.node.error_suffix(problem.reason));
             connection.bounds().counted(&problem).response()
         });
         let pages = route.map_or(CorsAccess::Own, |route| route.pages);
