@@ -20,6 +20,7 @@ from raft_harness.python_binding import solo
 from raft_harness.releases import previous_package
 from raft_harness.tiers import full
 from raft_py import Key, OutcomeUnknownError, Queue, RaftClient, RaftNode, TooLargeError
+from raft_py._adapters.celery.consumers import Prefetch
 from raft_py._coroutines import run_blocking
 from raft_py._kv.recipe_io import BlockingIo, Deadline
 from raft_py._recipes import queue_algorithms, queue_search
@@ -43,6 +44,12 @@ def sent(monkeypatch: pytest.MonkeyPatch) -> list[str]:
     monkeypatch.setattr(queue_search, "_LISTING_INTERVAL", HOUR)
     queue_search._hints.cache_clear()
     return bodies
+
+
+@pytest.fixture
+def fast_consumers(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Consumers claim batches as if they had just acknowledged many tasks."""
+    monkeypatch.setattr(Prefetch, "use_credit", lambda _, wanted: wanted)
 
 
 def is_batch(body: str) -> bool:
@@ -186,13 +193,22 @@ def test_a_due_task_is_found_among_2000_delayed_ones(
 def test_a_backlog_takes_fewer_requests_than_it_has_tasks(node: RaftNode, sent: list[str]) -> None:
     publish(node, range(64))
     sent.clear()
-    with consuming(port_of(node), 64) as receive:
-        assert first_deliveries(receive(64)) == list(range(64))
-        assert len(sent) < 50
+    with connect(port_of(node)) as connection:
+        (channel := connection.channel()).basic_qos(prefetch_count=64)
+        messages, requests = [], 0
+        while len(messages) < 64:
+            sent.clear()
+            batch = fetch(channel)
+            messages, requests = messages + batch, requests + len(sent)
+            for message in batch:
+                message.ack()
+        assert first_deliveries(messages) == list(range(64))
+        assert requests < 50
 
 
 @pytest.mark.full
 @pytest.mark.parametrize(("prefetch", "requests"), [(1, 2), (2, 3), (16, 3)])
+@pytest.mark.usefixtures("fast_consumers")
 def test_three_requests_fill_the_prefetch_limit(
     node: RaftNode, sent: list[str], prefetch: int, requests: int
 ) -> None:
@@ -220,16 +236,39 @@ def test_an_idle_consumer_claims_a_new_task_without_a_search(
         assert not [body for body in sent if '"limit"' in body]
 
 
-@pytest.mark.full
-def test_three_idle_workers_share_12_long_tasks(node: RaftNode) -> None:
-    publish(node, range(12))
+@pytest.mark.parametrize(("workers", "tasks", "prefetch"), [(3, 12, 16), full(3, 48, 32), full(16, 64, 0)])
+def test_idle_workers_share_long_tasks_evenly(
+    node: RaftNode, workers: int, tasks: int, prefetch: int
+) -> None:
+    publish(node, range(tasks))
     with connect(port_of(node)) as connection:
-        channels, counts = [connection.channel() for _ in range(3)], Counter()
-        for turn in range(12):
-            if counts.total() < 12:
-                channels[turn % 3].basic_qos(prefetch_count=16)
-                counts[turn % 3] += len(fetch(channels[turn % 3]))
-    assert sorted(counts.values()) == [3, 4, 5]
+        channels, counts = [connection.channel() for _ in range(workers)], Counter()
+        for turn in range(tasks):
+            if counts.total() < tasks:
+                channels[turn % workers].basic_qos(prefetch_count=prefetch)
+                counts[turn % workers] += len(fetch(channels[turn % workers]))
+    assert list(counts.values()) == [tasks // workers] * workers
+
+
+@pytest.mark.full
+def test_tasks_from_before_an_idle_time_do_not_allow_a_batch(
+    node: RaftNode, sent: list[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    changes, waits = BlockingIo.changes, []
+    monkeypatch.setattr(
+        BlockingIo, "changes", lambda io, what, _: waits.append(what) or changes(io, what, HOUR)
+    )
+    publish(node, range(10))
+    publish(node, range(10, 50), "staged")
+    with consuming(port_of(node), 64) as receive:
+        messages = receive(10)
+        eventually(lambda: waits, "it waits")
+        for message in messages:
+            message.ack()
+        staged = node.items("celery/queues/staged/items/")
+        node.txn([], [Key(it.key.replace("staged", "jobs")).set(it.value) for it in staged])
+        assert first_deliveries(receive(50)) == list(range(50))
+        assert not any(map(is_batch, sent))
 
 
 @pytest.mark.full
@@ -251,6 +290,7 @@ def test_a_backlog_does_not_hold_up_another_queue(node: RaftNode, sent: list[str
 
 
 @pytest.mark.full
+@pytest.mark.usefixtures("fast_consumers")
 def test_a_batch_takes_no_place_that_became_free_after_its_search(node: RaftNode) -> None:
     publish(node, range(70))
     with connect(port_of(node)) as connection:
@@ -288,6 +328,7 @@ def test_six_workers_without_prefetching_rarely_claim_the_same_task(node: RaftNo
 @pytest.mark.parametrize(
     "fault", ["lost response", full("lost request"), full("late request"), full("outage")]
 )
+@pytest.mark.usefixtures("fast_consumers")
 def test_a_batch_with_an_unknown_outcome_is_delivered_once_and_in_order(
     node: RaftNode, monkeypatch: pytest.MonkeyPatch, fault: str
 ) -> None:
@@ -313,6 +354,7 @@ def test_a_batch_with_an_unknown_outcome_is_delivered_once_and_in_order(
 
 
 @pytest.mark.full
+@pytest.mark.usefixtures("fast_consumers")
 def test_large_tasks_that_do_not_fit_into_a_response_keep_their_order(
     node: RaftNode, sent: list[str]
 ) -> None:
@@ -324,6 +366,7 @@ def test_large_tasks_that_do_not_fit_into_a_response_keep_their_order(
 
 @pytest.mark.full
 @pytest.mark.parametrize("reserve", [1024, 6])
+@pytest.mark.usefixtures("fast_consumers")
 def test_batches_drain_a_full_store(reserve: int) -> None:
     with solo(max_keys=40) as node:
         with pytest.raises(TooLargeError):
@@ -344,6 +387,7 @@ def test_batches_drain_a_full_store(reserve: int) -> None:
 
 
 @pytest.mark.full
+@pytest.mark.usefixtures("fast_consumers")
 def test_a_batch_skips_delayed_and_malformed_tasks(node: RaftNode) -> None:
     tomorrow = {"eta": (datetime.now(UTC) + timedelta(1)).isoformat(), "id": "id"}
     publish(node, [0])
@@ -359,6 +403,7 @@ def test_a_batch_skips_delayed_and_malformed_tasks(node: RaftNode) -> None:
 
 @pytest.mark.full
 @pytest.mark.parametrize("ending", ["cancel", "close"])
+@pytest.mark.usefixtures("fast_consumers")
 def test_a_consumer_that_ends_during_a_batch_returns_it(
     node: RaftNode, monkeypatch: pytest.MonkeyPatch, ending: str
 ) -> None:
