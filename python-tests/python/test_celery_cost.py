@@ -47,6 +47,16 @@ def sent(monkeypatch: pytest.MonkeyPatch) -> list[str]:
 
 
 @pytest.fixture
+def waits(monkeypatch: pytest.MonkeyPatch) -> list[Any]:
+    """The changes for which consumers have begun to wait. These waits do not time out."""
+    changes, begun = BlockingIo.changes, []
+    monkeypatch.setattr(
+        BlockingIo, "changes", lambda io, what, _: begun.append(what) or changes(io, what, HOUR)
+    )
+    return begun
+
+
+@pytest.fixture
 def fast_consumers(monkeypatch: pytest.MonkeyPatch) -> None:
     """Consumers claim batches as if they had just acknowledged many tasks."""
     monkeypatch.setattr(Prefetch, "use_credit", lambda _, wanted: wanted)
@@ -222,12 +232,8 @@ def test_three_requests_fill_the_prefetch_limit(
 
 @pytest.mark.full
 def test_an_idle_consumer_claims_a_new_task_without_a_search(
-    node: RaftNode, sent: list[str], monkeypatch: pytest.MonkeyPatch
+    node: RaftNode, sent: list[str], waits: list[Any]
 ) -> None:
-    changes, waits = BlockingIo.changes, []
-    monkeypatch.setattr(
-        BlockingIo, "changes", lambda io, what, _: waits.append(what) or changes(io, what, HOUR)
-    )
     with consuming(port_of(node), 1) as receive:
         eventually(lambda: waits, "it waits")
         sent.clear()
@@ -252,12 +258,8 @@ def test_idle_workers_share_long_tasks_evenly(
 
 @pytest.mark.full
 def test_tasks_from_before_an_idle_time_do_not_allow_a_batch(
-    node: RaftNode, sent: list[str], monkeypatch: pytest.MonkeyPatch
+    node: RaftNode, sent: list[str], waits: list[Any]
 ) -> None:
-    changes, waits = BlockingIo.changes, []
-    monkeypatch.setattr(
-        BlockingIo, "changes", lambda io, what, _: waits.append(what) or changes(io, what, HOUR)
-    )
     publish(node, range(10))
     publish(node, range(10, 50), "staged")
     with consuming(port_of(node), 64) as receive:
