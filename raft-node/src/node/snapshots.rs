@@ -195,7 +195,7 @@ impl Node {
     }
 
     /// Waits until this node has a snapshot at `index` or later, or has failed to take one.
-    async fn has_snapshot(&self, index: LogIndex) -> Result<SnapshotProgress, RequestError> {
+    pub(crate) async fn has_snapshot(&self, index: LogIndex) -> Result<SnapshotProgress, RequestError> {
         let mut snapshots = self.shared.snapshots.progress.subscribe();
         let settled = snapshots.wait_for(|progress| progress.index >= index || progress.missed >= index);
         tokio::select! {

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use bytes::Bytes;
+use raft_core::types::LogIndex;
 use tempfile::TempDir;
 
 use super::until;
@@ -80,6 +81,10 @@ fn start(config: &Config, code: Code) -> Node {
     Node::start_with(config.clone(), machine, CALL).unwrap()
 }
 
+fn block_on<T>(future: impl Future<Output = T>) -> T {
+    tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(future)
+}
+
 impl Cluster {
     fn start(code: Code) -> Cluster {
         let dir = tempfile::tempdir().unwrap();
@@ -107,10 +112,12 @@ impl Cluster {
         self.nodes.iter().map(total).collect()
     }
 
+    /// Returns once all nodes have the same snapshot. A node that is busy with the previous one skips it.
     fn snapshot(&self) {
-        for node in &self.nodes {
-            node.snapshot(CALL).unwrap();
-        }
+        until("all nodes have the same snapshot", || {
+            let index = LogIndex(self.nodes[0].snapshot(CALL).unwrap().index);
+            self.nodes.iter().all(|node| block_on(node.inner().has_snapshot(index)).unwrap().index == index)
+        });
     }
 
     fn reports(&self, at: usize, code: &str) -> bool {
@@ -119,8 +126,7 @@ impl Cluster {
 
     /// Returns how many replicas were replaced.
     fn repair_from(&self, at: usize, timeout: Option<Duration>) -> Result<usize, RequestError> {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-        Ok(runtime.block_on(self.nodes[at].inner().repair_object("total", timeout))?.replaced.len())
+        Ok(block_on(self.nodes[at].inner().repair_object("total", timeout))?.replaced.len())
     }
 
     #[track_caller]
