@@ -199,9 +199,8 @@ fn client(endpoints: &[&str], millis: u64) -> Client {
 }
 
 /// An address at which no server listens.
-async fn unused_address() -> String {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    listener.local_addr().unwrap().to_string()
+fn unused_address() -> String {
+    crate::network::sockets::tests::refusing().to_string()
 }
 
 mod capacities;
@@ -332,8 +331,8 @@ async fn a_write_does_not_wait_longer_because_another_one_opens_the_session() {
 #[tokio::test]
 async fn all_endpoints_down_lists_each_and_keeps_the_deadline() {
     count_only_idle_time();
-    let one = unused_address().await;
-    let two = unused_address().await;
+    let one = unused_address();
+    let two = unused_address();
     let start = Instant::now();
     let error = client(&[&one, &two], 300).set("k", "1").await.unwrap_err();
     let took = start.elapsed();
@@ -375,7 +374,7 @@ fn config(millis: u64) -> ClientConfig {
 async fn without_a_leader_the_nodes_reason_is_passed_on() {
     count_only_idle_time();
     let server = MockServer::start(|_, _| Reaction::Respond(503, "Retry-After: 1\r\n", NO_LEADER)).await;
-    let down = unused_address().await;
+    let down = unused_address();
     let error = client(&[&server.address, &down], 300).get("k").await.unwrap_err();
     assert_eq!(error, ClientError::NoLeader { detail: "no leader: two of three are gone".into() });
 }
@@ -487,7 +486,7 @@ async fn reads_find_values_and_their_absence() {
 async fn each_endpoints_status_is_its_own() {
     count_only_idle_time();
     let good = MockServer::start(|_, _| Reaction::Hang).await;
-    let down = unused_address().await;
+    let down = unused_address();
     let all = client(&[&down, &good.address], 1000).status_of_all().await;
     assert_eq!(all[0].endpoint, down);
     assert!(matches!(all[0].status, Err(ClientError::Unreachable { .. })), "{:?}", all[0]);
@@ -560,7 +559,7 @@ async fn why_names_what_any_node_knows() {
     let a = a.await;
     let b = b.await;
     let same = same.await;
-    let down = unused_address().await;
+    let down = unused_address();
     for endpoints in
         [[&a.address, &b.address, &same.address, &down], [&down, &same.address, &b.address, &a.address]]
     {

@@ -169,6 +169,13 @@ pub mod tests {
         (socket, waiting)
     }
 
+    /// Returns an address that refuses connections. It stays bound, so that no other test is given its port.
+    pub(crate) fn refusing() -> SocketAddr {
+        let socket = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
+        socket.bind(&SocketAddr::from(([127, 0, 0, 1], 0)).into()).unwrap();
+        place(&std::mem::ManuallyDrop::new(socket))
+    }
+
     fn place(socket: &Socket) -> SocketAddr {
         socket.local_addr().unwrap().as_socket().unwrap()
     }
@@ -179,9 +186,9 @@ pub mod tests {
         let (first, _waiting) = silent("127.0.0.1:0").await;
         let (second, _waiting_too) = silent("127.0.0.1:0").await;
         let works = listen("127.0.0.1:0".parse().unwrap()).unwrap();
-        let free = listen("127.0.0.1:0".parse().unwrap()).unwrap().local_addr().unwrap();
         let works = works.local_addr().unwrap();
-        for addresses in [vec![place(&first), works], vec![place(&first), free, place(&second), works]] {
+        for addresses in [vec![place(&first), works], vec![place(&first), refusing(), place(&second), works]]
+        {
             let began = Instant::now();
             let connected = timeout(Duration::from_secs(5), connect(&addresses, WITHIN, connect_to))
                 .await
@@ -195,15 +202,15 @@ pub mod tests {
     #[tokio::test]
     async fn a_refused_address_is_followed_by_the_next_at_once() {
         count_only_idle_time();
-        let free = || listen("127.0.0.1:0".parse().unwrap()).unwrap().local_addr().unwrap();
         let works = listen("127.0.0.1:0".parse().unwrap()).unwrap();
         let began = Instant::now();
-        let connected =
-            connect(&[free(), free(), works.local_addr().unwrap()], WITHIN, connect_to).await.unwrap();
+        let connected = connect(&[refusing(), refusing(), works.local_addr().unwrap()], WITHIN, connect_to)
+            .await
+            .unwrap();
         assert_eq!(connected.peer_addr().unwrap(), works.local_addr().unwrap());
         assert!(began.elapsed() < WITHIN / 3, "{:?}", began.elapsed());
         assert_eq!(
-            connect(&[free(), free()], WITHIN, connect_to).await.unwrap_err().kind(),
+            connect(&[refusing(), refusing()], WITHIN, connect_to).await.unwrap_err().kind(),
             io::ErrorKind::ConnectionRefused
         );
         assert_eq!(connect(&[], WITHIN, connect_to).await.unwrap_err().kind(), io::ErrorKind::InvalidInput);

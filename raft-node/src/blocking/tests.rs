@@ -11,15 +11,9 @@ use crate::client::ClientConfig;
 use crate::machine::{Committed, Machine, StateMachine};
 use crate::settings::config::{Config, Storage, parse_peers};
 
-/// Binds all ports at once, because the kernel may assign a released one again.
-fn free_ports(count: usize) -> Vec<u16> {
-    let listeners: Vec<_> = (0..count).map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).collect();
-    listeners.iter().map(|listener| listener.local_addr().unwrap().port()).collect()
-}
-
 /// Returns the configuration of one of `members` nodes. The others do not exist.
 fn config(members: usize) -> Config {
-    let ports = free_ports(members);
+    let ports: Vec<u16> = (0..members).map(|_| crate::testing::reserve_port()).collect();
     let peers: Vec<String> =
         ports.iter().enumerate().map(|(n, port)| format!("n{n}=127.0.0.1:{port}")).collect();
     let mut config = Config::new(NodeId::new("n0").unwrap(), ports[0]);

@@ -229,6 +229,16 @@ impl ReservedPort {
     }
 }
 
+/// Returns a port that stays reserved until the calling test's thread ends.
+#[cfg(test)]
+pub(crate) fn reserve_port() -> u16 {
+    thread_local!(static RESERVED: std::cell::RefCell<Vec<ReservedPort>> = std::cell::RefCell::default());
+    let reserved = ReservedPort::reserve().expect("a free port");
+    let port = reserved.address.port();
+    RESERVED.with_borrow_mut(|all| all.push(reserved));
+    port
+}
+
 fn node_id(number: usize) -> NodeId {
     NodeId::new(&format!("node_{number}")).expect("a valid id")
 }

@@ -1,5 +1,4 @@
 use std::collections::BTreeMap;
-use std::net::TcpListener;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -62,19 +61,18 @@ fn patient() -> Call<'static> {
 
 /// Returns the configurations of nodes that form a cluster.
 pub(crate) fn cluster(ids: &[&str], dir: &Path) -> Vec<Config> {
-    let ports: Vec<TcpListener> = ids.iter().map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).collect();
-    let address = |port: &TcpListener| port.local_addr().unwrap();
+    let ports: Vec<u16> = ids.iter().map(|_| crate::testing::reserve_port()).collect();
     let peers: BTreeMap<NodeId, String> = ids
         .iter()
         .zip(&ports)
-        .map(|(id, port)| (NodeId::new(id).unwrap(), address(port).to_string()))
+        .map(|(id, port)| (NodeId::new(id).unwrap(), format!("127.0.0.1:{port}")))
         .collect();
     ids.iter()
         .zip(&ports)
         .map(|(id, port)| Config {
             peers: peers.clone(),
             storage: Storage::Directory(dir.join(id)),
-            ..Config::new(NodeId::new(id).unwrap(), address(port).port())
+            ..Config::new(NodeId::new(id).unwrap(), *port)
         })
         .collect()
 }

@@ -1,5 +1,4 @@
 use std::collections::BTreeMap;
-use std::net::TcpListener;
 use std::path::Path;
 use std::time::Duration;
 
@@ -40,7 +39,7 @@ impl StateMachine for PanickingStore {
 }
 
 pub(super) fn alone(storage: Storage) -> Config {
-    let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
+    let port = crate::testing::reserve_port();
     let id = NodeId::new("n1").unwrap();
     let peers = BTreeMap::from([(id.clone(), format!("127.0.0.1:{port}"))]);
     Config { peers, storage, ..Config::new(id, port) }

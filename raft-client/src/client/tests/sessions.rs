@@ -55,7 +55,7 @@ async fn writes_that_are_cancelled_early_eventually_get_a_session() {
 #[tokio::test]
 async fn every_write_that_waits_for_a_session_reports_why_there_is_none() {
     count_only_idle_time();
-    let address = unused_address().await;
+    let address = unused_address();
     let client = client(&[&address], 1000);
     let write = async |millis| client.with_timeout(Duration::from_millis(millis)).set("k", "1").await;
     let results = tokio::join!(biased; write(600), write(200), write(600), write(601), write(900));

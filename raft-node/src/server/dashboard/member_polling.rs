@@ -267,7 +267,7 @@ mod tests {
         std::fs::write(file.path(), "0123456789abcdef").unwrap();
         let stranger = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = stranger.local_addr().unwrap().to_string();
-        let port = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
+        let port = crate::testing::reserve_port();
         let [a, b] = ["a", "b"].map(|id| NodeId::new(id).unwrap());
         let config = Config {
             access: Access { token_file: Some(file.path().to_owned()), mode: AccessMode::Required },
