@@ -139,7 +139,9 @@ impl FailoverCall<'_> {
                 return done;
             }
         }
-        Err(retry.expired(self.request.idempotency.is_some()))
+        // Timers fire up to a millisecond late. Those of the attempts record why they have failed.
+        let done = self.wait(&mut attempts, None, retry.deadline).await;
+        done.unwrap_or_else(|| Err(retry.expired(self.request.idempotency.is_some())))
     }
 
     /// Waits for the attempts in flight. Returns `None` when it is time for another one: the newest has
