@@ -21,15 +21,22 @@ pub(crate) struct Schedule {
     pub(crate) partitioned: Option<ServerIndex>,
     /// One bit for each link whose messages wait until the network heals.
     delayed: u64,
-    /// How many more refusals of a follower's read arrive. Later ones are lost, because each causes a retry
+    /// Whether a refusal of a follower's read has arrived. Later ones are lost, because each causes a retry
     /// with a new request ID, and so a new state.
-    read_refusals: u8,
+    has_refused_read: bool,
 }
 
 impl Schedule {
     pub(crate) fn new(bounds: &Bounds) -> Schedule {
         let Bounds { deviations, elections, .. } = *bounds;
-        Schedule { deviations, elections, has_event: true, partitioned: None, delayed: 0, read_refusals: 1 }
+        Schedule {
+            deviations,
+            elections,
+            has_event: true,
+            partitioned: None,
+            delayed: 0,
+            has_refused_read: false,
+        }
     }
 
     pub(crate) fn delays(&self, packet: &Packet) -> bool {
@@ -38,7 +45,7 @@ impl Schedule {
 
     pub(crate) fn drops(&self, packet: &Packet) -> bool {
         self.partitioned.is_some_and(|server| server == packet.from || server == packet.to)
-            || (self.read_refusals == 0 && packet.is_read_refusal())
+            || (self.has_refused_read && packet.is_read_refusal())
     }
 
     pub(crate) fn is_healthy(&self) -> bool {
@@ -52,9 +59,7 @@ impl Schedule {
             ActionKind::Wipe | ActionKind::Rollback { .. } | ActionKind::Administer(_) => {
                 self.has_event = false
             }
-            ActionKind::Deliver(packet, _) if packet.is_read_refusal() => {
-                self.read_refusals = self.read_refusals.saturating_sub(1);
-            }
+            ActionKind::Deliver(packet, _) if packet.is_read_refusal() => self.has_refused_read = true,
             ActionKind::Delay(packet) => self.delayed |= link(packet),
             ActionKind::Partition => self.partitioned = Some(server),
             ActionKind::Heal => (self.partitioned, self.delayed) = (None, 0),
