@@ -21,7 +21,7 @@ from raft_harness.python_binding import solo
 from raft_harness.releases import previous_package
 from raft_harness.tiers import full
 from raft_py import Key, OutcomeUnknownError, Queue, RaftClient, RaftNode, TooLargeError
-from raft_py._adapters.celery.consumers import Prefetch
+from raft_py._adapters.celery.consumers import BatchCredit
 from raft_py._coroutines import run_blocking
 from raft_py._kv.recipe_io import BlockingIo, Deadline
 from raft_py._recipes import queue_algorithms, queue_search
@@ -60,7 +60,7 @@ def waits(monkeypatch: pytest.MonkeyPatch) -> list[Any]:
 @pytest.fixture
 def fast_consumers(monkeypatch: pytest.MonkeyPatch) -> None:
     """Consumers claim batches as if they had just acknowledged many tasks."""
-    monkeypatch.setattr(Prefetch, "use_credit", lambda _self, _queue, _claimed, _later, wanted: wanted)
+    monkeypatch.setattr(BatchCredit, "use", lambda _self, _queue, _claimed, _later, wanted: wanted)
 
 
 def is_batch(body: str) -> bool:
