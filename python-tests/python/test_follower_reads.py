@@ -9,7 +9,7 @@ import pytest
 from raft_harness import TIMEOUT, eventually
 from raft_harness.cluster import LONG_ELECTION_TIMEOUTS, Cluster, MakeCluster, Node
 from raft_harness.high_latency import ProxiedCluster
-from raft_harness.proxy import ThrottlingProxy
+from raft_harness.proxy import LatencyProxy, ThrottlingProxy
 from raft_harness.python_binding import make_leader
 from raft_py import RaftClient, RaftNode
 
@@ -19,6 +19,11 @@ READS = 50
 class Hosts(ProxiedCluster):
     def _make_proxy(self, port: int) -> ThrottlingProxy:
         return ThrottlingProxy(port, float("inf"))
+
+
+class Regions(ProxiedCluster):
+    def _make_proxy(self, port: int) -> ThrottlingProxy:
+        return LatencyProxy(port, 0.05)
 
 
 @contextlib.contextmanager
@@ -52,6 +57,21 @@ def test_the_own_follower_serves_linearizable_reads(make_cluster: MakeCluster) -
         for n in range(READS):
             client.set("key", n)
             assert worker.get("key") == n
+
+
+@pytest.mark.full
+@pytest.mark.parametrize(("kind", "problem"), [(Regions, "link_slow"), (Hosts, "peer_unreachable")])
+def test_it_serves_them_with_slow_links_or_an_absent_member(
+    make_cluster: MakeCluster, kind: type[Cluster], problem: str
+) -> None:
+    hosts = make_cluster(kind=kind, arguments=LONG_ELECTION_TIMEOUTS).start()
+    hosts.wait_settled()
+    if problem == "peer_unreachable":
+        hosts[2].kill()
+    eventually(lambda: problem in hosts[0].problem_codes(), "the problem is reported")
+    with worker_beside_a_follower(hosts) as (worker, _):
+        eventually(lambda: serves_the_reads(hosts[0], worker), "the follower serves them")
+        assert problem in hosts[0].problem_codes()
 
 
 @pytest.mark.full

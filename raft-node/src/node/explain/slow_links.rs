@@ -26,7 +26,7 @@ pub(super) fn slow_link(view: NodeView<'_>, peer: &NodeId) -> Option<Reason> {
     );
     let advice = if consensus.has_adaptive_timing() || round_trip < timing.election_timeout_min {
         "This is normal between regions: writes and linearizable reads wait for one round trip to a quorum, \
-         and for one more on a follower. Otherwise, look for a saturated link or an overloaded host."
+         and often for one more on a follower. Otherwise, look for a saturated link or an overloaded host."
     } else {
         "The election timeout is fixed, and too short for this link: votes arrive late, and a learner may \
          never be promoted. Remove the settings election-timeout-min, election-timeout-max and \
