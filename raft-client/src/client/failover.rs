@@ -163,7 +163,8 @@ impl FailoverCall<'_> {
                 Some((position, done)) = attempts.next() => {
                     let is_newest = newest == Some(position);
                     if let Some(done) = self.settle(position, done) {
-                        if !is_newest && self.local.is_none() {
+                        // A stale read at the local endpoint says nothing about the cluster.
+                        if !is_newest && (self.local.is_none() || !self.request.is_stale_read()) {
                             self.endpoints.mark_cluster_slow();
                         }
                         return Some(done);
