@@ -136,9 +136,6 @@ impl GuardedMachine {
 
     /// An error or a panic fails only this query: the client could ask the same of every node.
     pub(super) fn query(&self, query: &Bytes, may_write: bool) -> Bytes {
-        if let Some(reason) = self.running.failure() {
-            return failed(&reason);
-        }
         let _active_call = self.running.calls.begin(CallKind::Question);
         let run = || match &self.restricted_queries {
             Some(restricted) if !may_write => restricted(query),

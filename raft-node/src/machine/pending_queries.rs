@@ -20,6 +20,9 @@ pub(crate) fn failure(result: &Bytes) -> Option<String> {
     result.strip_prefix(FAILURE_PREFIX).map(|reason| String::from_utf8_lossy(reason).into_owned())
 }
 
+/// The object's reply, or why the object is halted.
+type QueryResult = Result<Bytes, String>;
+
 /// The maximum bytes of pending queries for one object, so that its callers cannot exhaust the memory.
 const MAX_BYTES: usize = 64 << 20;
 
@@ -32,7 +35,7 @@ pub(crate) struct PendingQueries(Mutex<QueryTable>);
 struct QueryTable {
     last: u64,
     /// Each query, whether its caller may write, and where its result goes.
-    all: HashMap<u64, (Bytes, bool, oneshot::Sender<Bytes>)>,
+    all: HashMap<u64, (Bytes, bool, oneshot::Sender<QueryResult>)>,
     bytes: usize,
 }
 
@@ -40,7 +43,7 @@ struct QueryTable {
 pub(crate) struct PendingQuery<'a> {
     queries: &'a PendingQueries,
     number: u64,
-    pub(crate) answer: oneshot::Receiver<Bytes>,
+    pub(crate) answer: oneshot::Receiver<QueryResult>,
 }
 
 impl PendingQuery<'_> {
@@ -75,14 +78,14 @@ impl PendingQueries {
         self.0.lock().all.get(&number).map(|(text, may_write, _)| (text.clone(), *may_write))
     }
 
-    pub(super) fn answer(&self, number: u64, result: Bytes) {
+    pub(super) fn answer(&self, number: u64, result: QueryResult) {
         if let Some(respond) = self.close(number) {
             // Ignore the error: the client has gone.
             let _ = respond.send(result);
         }
     }
 
-    fn close(&self, number: u64) -> Option<oneshot::Sender<Bytes>> {
+    fn close(&self, number: u64) -> Option<oneshot::Sender<QueryResult>> {
         let mut open = self.0.lock();
         let (text, _, respond) = open.all.remove(&number)?;
         open.bytes -= text.len();

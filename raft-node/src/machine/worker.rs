@@ -192,7 +192,8 @@ impl MachineWorker {
             MachineJob::RestorePiece(piece) => return self.restore_piece(&piece),
             MachineJob::Query(number) => {
                 if let Some((query, may_write)) = guarded.running.queries.get(number) {
-                    guarded.running.queries.answer(number, guarded.query(&query, may_write));
+                    let run = || Ok(guarded.query(&query, may_write));
+                    guarded.running.queries.answer(number, guarded.running.failure().map_or_else(run, Err));
                 }
             }
             MachineJob::Freeze { is_compared } => guarded.freeze(is_compared),

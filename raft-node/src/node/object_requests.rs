@@ -197,9 +197,7 @@ impl Node {
         let _request = object.begin_request();
         let reply = tokio::select! {
             biased;
-            reason = object.until_failed() => {
-                return Err(RequestError::Failed { reason: isolated(object, &reason) });
-            }
+            reason = object.until_failed() => return Err(halted(object, &reason)),
             reply = self.query_object(object, query, options) => reply?,
         };
         failure(&reply).map_or(Ok(reply), |reason| Err(RequestError::Invalid(reason)))
@@ -227,7 +225,7 @@ impl Node {
         let reply = async {
             let reply = tokio::select! {
                 biased;
-                Ok(reply) = &mut asked.answer => reply,
+                Ok(reply) = &mut asked.answer => reply.map_err(|reason| halted(object, &reason))?,
                 _ = self.stopped_or_failed() => return Err(self.gone()),
                 // The thread has applied all that the replica required, and may be busy for a long time.
                 () = until(|| object.is_preparing()), if concurrent.is_some() => Bytes::new(),
@@ -340,7 +338,7 @@ impl Node {
         tokio::select! {
             biased;
             _ = self.stopped_or_failed() => Err(self.gone()),
-            reason = object.until_failed() => Err(RequestError::Failed { reason: isolated(object, &reason) }),
+            reason = object.until_failed() => Err(halted(object, &reason)),
             true = changed => Ok(()),
             () = object.until_removed() => Err(removed(object)),
         }
@@ -490,7 +488,11 @@ fn removed(object: &RunningObject) -> RequestError {
 }
 
 pub(super) fn check_not_isolated(object: &RunningObject) -> Result<(), RequestError> {
-    object.failure().map_or(Ok(()), |reason| Err(RequestError::Failed { reason: isolated(object, &reason) }))
+    object.failure().map_or(Ok(()), |reason| Err(halted(object, &reason)))
+}
+
+fn halted(object: &RunningObject, reason: &str) -> RequestError {
+    RequestError::Failed { reason: isolated(object, reason) }
 }
 
 fn isolated(object: &RunningObject, reason: &str) -> String {

@@ -2,11 +2,13 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
+use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::FutureExt as _;
 use tempfile::TempDir;
 
-use super::{cluster, patient, until};
+use super::{Sum, cluster, patient, until};
 use crate::blocking::{Administration, Client, FailureCode, Node, Store, Value};
 use crate::client::ClientConfig;
 use crate::machine::{Committed, Hosted, Machine};
@@ -208,4 +210,22 @@ fn a_snapshot_without_peers_is_not_hashed() {
     member.add();
     member.node.snapshot(patient()).unwrap();
     assert_eq!(member.counter.digests.load(SeqCst), 0);
+}
+
+#[tokio::test]
+async fn a_halt_is_not_the_fault_of_a_query_in_flight() {
+    let sums = crate::testing::start(1, Sum::default).await.unwrap();
+    let object = sums[0].node().object(Some("sum")).unwrap();
+    for _ in 0..10 {
+        // The object halts and heals while the caller is not polled.
+        let mut query = std::pin::pin!(sums[0].query(&()));
+        let early = query.as_mut().now_or_never();
+        object.set_failure(Some("a test".to_owned()));
+        std::thread::sleep(Duration::from_millis(10));
+        object.set_failure(None);
+        if early.is_none() {
+            let code = query.await.err().map(|error| error.code);
+            assert!(matches!(code, None | Some(FailureCode::Failed)), "{code:?}");
+        }
+    }
 }
