@@ -95,9 +95,12 @@ impl Endpoints {
             let endpoints = Arc::clone(self);
             self.background.spawn(async move { endpoints.check_local_node().await });
         }
-        let retry = RetryState::new(self, DISCOVERY_INTERVAL);
+        let (began, retry) = (Instant::now(), RetryState::new(self, DISCOVERY_INTERVAL));
         let outcome = self.call(&ApiRequest::report("/api/status"), &retry).await;
         let Ok(CallOutcome::Response(response)) = outcome else { return };
+        if let Some(local) = self.local.get() {
+            local.record_round_trip(began.elapsed());
+        }
         let Ok(status) = wire::report::<Status>(&response) else { return };
         if status.leader_id.is_some() && !status.members.is_empty() {
             self.learn(status.members.iter().map(|member| member.address.as_str()));

@@ -38,7 +38,7 @@ impl Endpoints {
         if let Some(local) = self.local.get().filter(|local| local.serves(request)) {
             let preferred = LocalEndpoint::POSITION;
             let call = FailoverCall { endpoints: self, preferred, local: Some(local), request, retry };
-            match Box::pin(call.run_locally()).await {
+            match Box::pin(call.run_locally(local)).await {
                 // The node may not have reached the revision of a listing that began at the leader.
                 Err(ClientError::Problem { status: 400, .. }) => {}
                 done => return done,
@@ -90,27 +90,44 @@ impl FailoverCall<'_> {
                 None => None,
             },
         };
-        Box::pin(self.fail_over(position, stalled)).await
+        Box::pin(self.fail_over(position, position + 1, stalled)).await
     }
 
     /// As [`FailoverCall::run`], but hedges without a health check. A healthy node also holds stale reads,
     /// while an object replays its log.
-    async fn run_locally(&self) -> Result<CallOutcome, ClientError> {
-        let FailoverCall { preferred, retry, .. } = *self;
+    async fn run_locally(&self, local: &LocalEndpoint) -> Result<CallOutcome, ClientError> {
+        let min_delay = self.retry.hedge_delay / 2;
+        if self.request.is_stale_read() {
+            return self.hedge_after(min_delay).await;
+        }
+        // After a read that is late, fails or is cancelled, the next ones go to the leader.
+        let bypass_on_drop = CallOnDrop(Some(|| local.record_failure()));
+        let (began, delay) = (Instant::now(), local.hedge_delay(min_delay));
+        let done = self.hedge_after(delay).await;
+        if began.elapsed() < delay && !self.retry.left().is_zero() {
+            std::mem::forget(bypass_on_drop);
+        }
+        done
+    }
+
+    /// Tries the local endpoint, and after the delay also the others, beginning with the leader.
+    async fn hedge_after(&self, delay: Duration) -> Result<CallOutcome, ClientError> {
+        let FailoverCall { endpoints, preferred, retry, .. } = *self;
         let mut attempt = pin!(self.attempt(retry.begin(preferred)));
-        let limit = (retry.hedge_delay / 2).min(retry.left() / 2);
+        let limit = delay.min(retry.left() / 2);
         let stalled = match timeout(limit, attempt.as_mut()).await.map(|done| self.settle(preferred, done)) {
             Ok(Some(done)) => return done,
             Ok(None) => None,
             Err(_) => Some(attempt),
         };
-        self.fail_over(preferred, stalled).await
+        self.fail_over(preferred, endpoints.preferred().max(preferred + 1), stalled).await
     }
 
-    /// Tries one endpoint after another, beginning after `first`, where an attempt may still be in flight.
+    /// Tries one endpoint after another, beginning at `next`. The attempt at `first` may still be in flight.
     async fn fail_over(
         &self,
         first: usize,
+        next: usize,
         stalled: Option<impl Future<Output = AttemptOutcome> + Send>,
     ) -> Result<CallOutcome, ClientError> {
         let retry = self.retry;
@@ -123,7 +140,7 @@ impl FailoverCall<'_> {
         let mut step = 1;
         while !retry.left().is_zero() {
             let (newest, until) = if step < count {
-                let position = (first + step) % count;
+                let position = (next + count - 1 + step) % count;
                 step += 1;
                 if !retry.has_capacity(position) {
                     continue;
@@ -163,8 +180,7 @@ impl FailoverCall<'_> {
                 Some((position, done)) = attempts.next() => {
                     let is_newest = newest == Some(position);
                     if let Some(done) = self.settle(position, done) {
-                        // A stale read at the local endpoint says nothing about the cluster.
-                        if !is_newest && (self.local.is_none() || !self.request.is_stale_read()) {
+                        if !is_newest && self.local.is_none() {
                             self.endpoints.mark_cluster_slow();
                         }
                         return Some(done);

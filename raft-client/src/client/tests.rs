@@ -204,6 +204,7 @@ fn unused_address() -> String {
 }
 
 mod capacities;
+mod local_follower;
 mod partitioned;
 mod rejections;
 mod sessions;

@@ -98,24 +98,6 @@ async fn a_slow_cluster_gets_fewer_hedged_requests() {
 }
 
 #[tokio::test]
-async fn a_local_follower_with_a_distant_leader_gets_fewer_hedged_reads() {
-    count_only_idle_time();
-    let value = (200, "Raft-Revision: 5\r\n", "1");
-    let slow = || MockServer::start(move |_, _| Reaction::Late(Duration::from_millis(300), value));
-    let (own, leader) = (slow().await, slow().await);
-    let client = client(&[&own.address, &leader.address], 5000);
-    client.mark_first_endpoint_local();
-    let status = Status { state: "follower".into(), leader_id: Some("b".into()), ..Status::default() };
-    for _ in 0..12 {
-        client.shared.endpoints.local.get().unwrap().record_status(Some(&status));
-        client.get("k").await.unwrap();
-    }
-    // Only the first read is hedged, in up to two rounds.
-    let sent = (own.seen().len(), leader.seen().len());
-    assert!(matches!(sent, (12..=13, 1..=2)), "{sent:?}");
-}
-
-#[tokio::test]
 async fn a_non_idempotent_request_is_sent_once() {
     count_only_idle_time();
     let (off, _waiting) = silent("127.0.0.1:0").await;
