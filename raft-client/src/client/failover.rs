@@ -96,13 +96,12 @@ impl FailoverCall<'_> {
     /// As [`FailoverCall::run`], but hedges without a health check. A healthy node also holds stale reads,
     /// while an object replays its log.
     async fn run_locally(&self, local: &LocalEndpoint) -> Result<CallOutcome, ClientError> {
-        let min_delay = self.retry.hedge_delay / 2;
         if self.request.is_stale_read() {
-            return self.hedge_after(min_delay).await;
+            return self.hedge_after(self.retry.hedge_delay / 2).await;
         }
         // After a read that is late, fails or is cancelled, the next ones go to the leader.
         let bypass_on_drop = CallOnDrop(Some(|| local.record_failure()));
-        let (began, delay) = (Instant::now(), local.hedge_delay(min_delay));
+        let (began, delay) = (Instant::now(), local.hedge_delay());
         let done = self.hedge_after(delay).await;
         if began.elapsed() < delay && !self.retry.left().is_zero() {
             std::mem::forget(bypass_on_drop);
