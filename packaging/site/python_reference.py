@@ -123,7 +123,7 @@ def class_blocks(cls: type, exported: list[Any]) -> Iterator[str]:
         if not callable(members.get(name)) and not isinstance(members.get(name), property)
     }
     if fields and "Attributes:" not in (cls.__doc__ or ""):
-        yield from ["**Attributes:**", "\n".join(fields.values())]
+        yield from ["**Keys:**" if issubclass(cls, dict) else "**Attributes:**", "\n".join(fields.values())]
     public = sorted(name for name in members if not name.startswith("_"))
     if shared := [name for name in public if is_client_method(cls, name)]:
         kind = "coroutines" if cls.__name__.startswith("Async") else "methods"
