@@ -20,6 +20,15 @@ const CHUNK_ENTRIES: usize = 4096;
 /// The maximum bytes of entries that one call frees.
 const MAX_FREED_BYTES: usize = 4 << 20;
 
+/// What the log charges for each entry in memory, beside its size on the disk. A small command keeps far more
+/// alive than its own bytes: its allocations, its session, and the buffer in which it was received.
+const MEMORY_OVERHEAD: usize = 1024;
+
+/// How much an entry counts towards the limit of the log's memory.
+fn memory_cost(entry: &Entry) -> usize {
+    entry.cost() + MEMORY_OVERHEAD
+}
+
 /// The entries after a base, and three indexes: `base <= durable <= written <= last`. Entries up to `written`
 /// were handed to the disk. Entries up to `durable` are known to be synced.
 ///
@@ -37,7 +46,7 @@ pub struct EntryLog {
     /// The contents of entries up to this index are freed. Discarded entries follow a little later than the
     /// base.
     cold: LogIndex,
-    /// The cost of the entries after that.
+    /// The [`memory_cost`] of the entries after that.
     resident_bytes: usize,
     /// Discarded entries are freed only while `resident_bytes` is above this.
     retained_bytes: usize,
@@ -247,7 +256,7 @@ impl EntryLog {
         assert!(entry.term >= self.last_term(), "terms never fall along the log");
         self.last = entry.index;
         self.last_term = entry.term;
-        self.resident_bytes += entry.cost();
+        self.resident_bytes += memory_cost(&entry);
         match self.chunks.back_mut() {
             Some(chunk) if chunk.len() < CHUNK_ENTRIES => chunk.push(entry),
             _ => self.begin_chunk(entry),
@@ -282,7 +291,7 @@ impl EntryLog {
         }
         assert!(kept >= self.base.index, "what is committed is never removed");
         self.last_term = self.term_at(kept).unwrap_or_default();
-        self.resident_bytes -= self.range(from..=self.last).map(Entry::cost).sum::<usize>();
+        self.resident_bytes -= self.range(from..=self.last).map(memory_cost).sum::<usize>();
         let (chunk, position) = self.position(from).unwrap_or_default();
         self.chunks.truncate(chunk + 1);
         if let Some(last) = self.chunks.back_mut() {
@@ -334,8 +343,8 @@ impl EntryLog {
     }
 
     /// Frees some of the memory that is not needed, which takes about a millisecond. To be called regularly.
-    /// Needed are the entries after `applied`, and before them the latest ones that cost `space` bytes
-    /// together.
+    /// Needed are the entries after `applied`, and before them the latest ones that take `space` bytes of
+    /// memory together.
     pub fn free_needless(&mut self, space: usize, applied: LogIndex) {
         let mut freed = 0;
         if let Some(chunk) = self.retired.last_mut() {
@@ -355,7 +364,7 @@ impl EntryLog {
             let Some(entry) = self.chunks.get_mut(chunk).and_then(|chunk| chunk.get_mut(position)) else {
                 break;
             };
-            let cost = entry.cost();
+            let cost = memory_cost(entry);
             entry.payload = Payload::Noop;
             (self.cold, self.resident_bytes, freed) = (index, self.resident_bytes - cost, freed + cost);
         }

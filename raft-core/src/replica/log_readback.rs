@@ -42,8 +42,8 @@ pub(super) struct LogReadback {
 
 impl Replica {
     /// Keeps only the latest entries in memory: those that are not applied yet, and before them as many as
-    /// cost this many bytes. The disk must have all of the log. Without this call, the whole log stays in
-    /// memory.
+    /// fit into this many bytes, with 1 KiB of overhead for each. The disk must have all of the log. Without
+    /// this call, the whole log stays in memory.
     pub fn limit_log_memory(&mut self, bytes: usize) {
         self.storage.log_space = bytes;
     }

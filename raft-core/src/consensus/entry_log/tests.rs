@@ -148,7 +148,7 @@ fn memory_is_freed_incrementally() {
     assert!(!log.has_to_free(usize::MAX, LogIndex::ZERO));
     assert_eq!(
         (log.chunks.len(), log.cold(), log.resident_bytes),
-        (1, LogIndex(3 * chunk - 1), Entry::OVERHEAD)
+        (1, LogIndex(3 * chunk - 1), Entry::OVERHEAD + MEMORY_OVERHEAD)
     );
     log.restart(EntryId { index: LogIndex(4 * chunk), term: Term(500) });
     log.free_needless(0, LogIndex::ZERO);
@@ -198,7 +198,16 @@ fn only_the_latest_bytes_stay_in_memory() {
     log.recall((cold.0 - 1..=cold.0 + 3).map(|n| command(n, VALUE)).collect());
     assert_eq!(log.recalled().0.last().map(|entry| entry.index), Some(cold), "later ones may be replaced");
     log.truncate(LogIndex(46));
-    assert_eq!(log.resident_bytes, log.range(LogIndex(1)..=LogIndex(50)).map(Entry::cost).sum::<usize>());
+    assert_eq!(log.resident_bytes, log.range(LogIndex(1)..=LogIndex(50)).map(memory_cost).sum::<usize>());
+}
+
+#[test]
+fn small_entries_count_with_their_overhead() {
+    let (space, last) = (100 << 10, LogIndex(1000));
+    let mut log = EntryLog::new((1..=last.0).map(|n| command(n, 10)).collect());
+    log.free_needless(space, last);
+    let resident = log.range(LogIndex(1)..=last).len();
+    assert!((90..100).contains(&resident), "{resident} entries remain");
 }
 
 #[test]

@@ -141,7 +141,7 @@ fn a_snapshot_that_a_follower_refuses_is_checked_and_sent_again_after_ten_electi
 fn leader_with_cold_entries() -> (Server, Server) {
     let mut leader = Server::fresh("n1");
     let mut other = Server::fresh("n2");
-    leader.replica.limit_log_memory(1000);
+    leader.replica.limit_log_memory(10_000);
     connect(&mut leader, &mut other);
     elect(&mut leader);
     for key in 0..100 {
