@@ -406,6 +406,15 @@ fn a_follower_retries_a_read_that_its_leader_refuses_or_ignores() {
 }
 
 #[test]
+fn a_read_on_a_slow_link_does_not_wait_for_the_response_to_an_earlier_one() {
+    let mut replica = following();
+    happens(&mut replica, at(2), Event::Connected { peer: node("n2") });
+    let mut requests =
+        |millis| read_indexes(&happens(&mut replica, at(millis), query(millis, at(900)))).len();
+    assert_eq!([10, 12, 14, 17, 19].map(&mut requests), [1, 0, 0, 1, 0]);
+}
+
+#[test]
 fn a_leader_limits_the_pending_reads_of_its_peers() {
     let mut replica = leading();
     let mut refused = Vec::new();
