@@ -5,6 +5,7 @@ mod healing;
 mod migrations;
 mod readiness;
 mod server;
+mod slow_restores;
 
 use alloc::format;
 use alloc::string::ToString;

@@ -153,6 +153,27 @@ fn a_start_needs_only_the_head_unless_the_folder_has_another_mark() {
 }
 
 #[test]
+fn a_start_that_can_neither_open_nor_unpack_reports_both_errors_and_keeps_the_files() {
+    let dir = tempfile::tempdir().unwrap();
+    let mark = dir.path().join("database-diary/current/pages/mark");
+    let mut machine = start(dir.path());
+    write(&mut machine, "saved");
+    let taken = snapshot(&mut machine);
+    drop(machine);
+    let intact = fs::read(&mark).unwrap();
+    fs::write(&mark, b"\xff").unwrap();
+
+    let mut machine = start(dir.path());
+    machine.restore_piece(&taken[0]).unwrap();
+    let error = machine.restore_piece(&Bytes::from_static(b"?")).unwrap_err().to_string();
+    assert!(error.contains("unexpected type") && error.contains("invalid utf-8"), "{error}");
+    drop(machine);
+
+    fs::write(&mark, intact).unwrap();
+    assert_eq!(restore(&mut start(dir.path()), &taken), 1);
+}
+
+#[test]
 fn a_state_that_is_rebuilt_remains_until_the_next_snapshot() {
     let dir = tempfile::tempdir().unwrap();
     let mut machine = start(dir.path());

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use raft_core::access::AccessGuard;
 use raft_core::types::{Level, LogIndex};
 
+use super::until;
 use crate::machine::guarded::GuardedMachine;
 use crate::machine::threaded::ThreadedMachine;
 use crate::machine::watchdog::spawn_watchdog;
@@ -101,4 +102,51 @@ fn a_refused_snapshot_loses_no_results() {
     threaded.submit(&[Committed { index: LogIndex(1), command: &command }]);
     threaded.restored().unwrap_err();
     assert_eq!(threaded.answers().map(|results| results.len()), Some(1));
+}
+
+/// Counts its restores in its size.
+struct CountsRestores(u64);
+
+impl StateMachine for CountsRestores {
+    fn apply(&mut self, batch: &[Committed<'_>]) -> Vec<Bytes> {
+        vec![Bytes::new(); batch.len()]
+    }
+
+    fn query(&self, _: &Bytes) -> Bytes {
+        Bytes::new()
+    }
+
+    fn restored(&mut self) -> Result<(), RestoreError> {
+        self.0 += 1;
+        Ok(())
+    }
+
+    fn size_in_bytes(&self) -> u64 {
+        self.0
+    }
+}
+
+/// A halted object whose thread has restored a snapshot.
+fn restored_early() -> ThreadedMachine {
+    let mut threaded = threaded(CountsRestores(0));
+    threaded.invalidate("as planned");
+    until("it has restored the snapshot", || threaded.poll_restore());
+    threaded
+}
+
+#[test]
+fn a_failure_lasts_until_the_replica_installs_the_restored_snapshot() {
+    let mut threaded = restored_early();
+    assert!(threaded.has_failed());
+    threaded.restored().unwrap();
+    assert_eq!((threaded.has_failed(), threaded.size_in_bytes()), (false, 1));
+}
+
+#[test]
+fn an_abandoned_restore_does_not_count_for_the_next_snapshot() {
+    let mut threaded = restored_early();
+    threaded.abandon_restore();
+    assert!(threaded.has_failed());
+    threaded.restored().unwrap();
+    assert_eq!((threaded.has_failed(), threaded.size_in_bytes()), (false, 2));
 }

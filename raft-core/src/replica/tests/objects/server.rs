@@ -24,6 +24,10 @@ impl PauseSwitch {
     pub(super) fn set(&self, is_on: bool) {
         self.0.store(is_on, Ordering::Relaxed);
     }
+
+    fn is_on(&self) -> bool {
+        self.0.load(Ordering::Relaxed)
+    }
 }
 
 /// Counts its commands in steps of its version, and answers each with the command itself. Its timer sends
@@ -31,6 +35,10 @@ impl PauseSwitch {
 #[derive(Default)]
 pub(super) struct CountingObject {
     pub(super) brake: PauseSwitch,
+    /// Keeps a restore on the object's thread from finishing.
+    pub(super) restore_brake: PauseSwitch,
+    /// Makes the object fail until it has restored a snapshot.
+    pub(super) failure: PauseSwitch,
     pub(super) takes_no_snapshots: bool,
     pub(super) refuses_snapshots: bool,
     pub(super) has_timer: bool,
@@ -66,7 +74,7 @@ impl StateMachine for CountingObject {
     }
 
     fn answers(&mut self) -> Option<Vec<Bytes>> {
-        let commands = self.submitted.take_if(|_| !self.brake.0.load(Ordering::Relaxed))?;
+        let commands = self.submitted.take_if(|_| !self.brake.is_on())?;
         Some(self.count_in(commands))
     }
 
@@ -89,7 +97,7 @@ impl StateMachine for CountingObject {
     }
 
     fn has_failed(&self) -> bool {
-        self.has_failed
+        self.has_failed || self.failure.is_on()
     }
 
     fn invalidate(&mut self, _: &str) -> bool {
@@ -140,12 +148,18 @@ impl StateMachine for CountingObject {
         Ok(())
     }
 
+    fn poll_restore(&mut self) -> bool {
+        !self.restore_brake.is_on()
+    }
+
     fn restored(&mut self) -> Result<(), RestoreError> {
+        assert!(!self.restore_brake.is_on(), "the replica would block");
         assert!(self.submitted.is_none(), "no batch is under way");
         if self.refuses_snapshots {
             return Err(RestoreError::new("as planned"));
         }
         self.count = self.restoring;
+        self.failure.set(false);
         Ok(())
     }
 }
@@ -194,6 +208,8 @@ pub(super) struct Server {
     pub(super) log: Vec<Entry>,
     /// The bytes of all snapshots that were written.
     pub(super) written: Vec<u8>,
+    /// The content of each file that the server reads.
+    pub(super) own_snapshot: Bytes,
     /// The extensions that were sent, with their receivers.
     pub(super) sent: Vec<(NodeId, Extension)>,
     /// The tasks that were sent to a leader.
@@ -226,6 +242,7 @@ impl Server {
             replies: BTreeMap::new(),
             log: vec![],
             written: vec![],
+            own_snapshot: Bytes::new(),
             sent: vec![],
             tasks: vec![],
         }
@@ -326,10 +343,13 @@ impl Server {
         match action {
             Action::Disk(batch) if batch.sync => self.replica.step(self.now, Event::Persisted(batch.seq)),
             Action::Aside { seq, op } => {
-                if let BackgroundOp::Write { data, .. } = op {
-                    self.written.extend_from_slice(&data);
+                let mut read = Bytes::new();
+                match op {
+                    BackgroundOp::Write { data, .. } => self.written.extend_from_slice(&data),
+                    BackgroundOp::Read { offset: 0, .. } => read = self.own_snapshot.clone(),
+                    _ => {}
                 }
-                self.replica.step(self.now, Event::AsideDone { seq, outcome: Ok(Bytes::new()) });
+                self.replica.step(self.now, Event::AsideDone { seq, outcome: Ok(read) });
             }
             Action::Send { to, message: Message::Disks { disks, .. } } => {
                 self.sent.extend(disks.extension.map(|extension| (to, *extension)));
