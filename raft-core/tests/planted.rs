@@ -1,6 +1,6 @@
-//! Checks that the scenarios find bugs. With any bug of membership, of installing snapshots or of
-//! restored disks planted in the code, at least one scenario must give another result. A bug that shows
-//! only with large values is found by using the store directly.
+//! Checks that the scenarios find bugs. With any bug of membership, of a follower's reads, of installing
+//! snapshots or of restored disks planted in the code, at least one scenario must give another result. A bug
+//! that shows only with large values is found by using the store directly.
 //!
 //! `testing/mutants/plant.py test -p raft-core --test planted`
 
@@ -21,7 +21,7 @@ use scenario::script;
 /// All tests of the process share the planted bug.
 static ALONE: Mutex<()> = Mutex::new(());
 
-/// The scenarios about admission, members, snapshots and restored or slow disks, with their names.
+/// The scenarios about admission, members, reads, snapshots and restored or slow disks, with their names.
 fn scenarios() -> Vec<(String, String)> {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/scenarios");
     let files = std::fs::read_dir(directory).expect("the directory of scenarios");
@@ -29,10 +29,17 @@ fn scenarios() -> Vec<(String, String)> {
         .map(|entry| entry.expect("a directory entry").path())
         .filter_map(|path| {
             let name = path.file_stem()?.to_str()?.to_owned();
-            let is_one =
-                ["admission_", "members_", "snapshot_", "rollback_", "sole_voter_", "election_one_slow"]
-                    .iter()
-                    .any(|start| name.starts_with(start));
+            let is_one = [
+                "admission_",
+                "members_",
+                "snapshot_",
+                "rollback_",
+                "sole_voter_",
+                "election_one_slow",
+                "read_",
+            ]
+            .iter()
+            .any(|start| name.starts_with(start));
             is_one.then(|| (name, std::fs::read_to_string(&path).expect("a scenario")))
         })
         .collect();
@@ -41,7 +48,7 @@ fn scenarios() -> Vec<(String, String)> {
 }
 
 #[test]
-fn every_membership_snapshot_and_disk_bug_is_caught() {
+fn every_membership_read_snapshot_and_disk_bug_is_caught() {
     let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
     let scenarios = scenarios();
     let goes_otherwise =
@@ -53,10 +60,16 @@ fn every_membership_snapshot_and_disk_bug_is_caught() {
     );
     std::panic::set_hook(Box::new(|_| {}));
     let mut missed = Vec::new();
-    for &bug in
-        [Bug::OF_MEMBERSHIP, Bug::OF_INSTALLING, Bug::OF_DISKS, Bug::OF_SOLE_VOTERS, Bug::OF_SLOW_MEMBERS]
-            .into_iter()
-            .flatten()
+    for &bug in [
+        Bug::OF_MEMBERSHIP,
+        Bug::OF_INSTALLING,
+        Bug::OF_DISKS,
+        Bug::OF_SOLE_VOTERS,
+        Bug::OF_SLOW_MEMBERS,
+        Bug::OF_FOLLOWER_READS,
+    ]
+    .into_iter()
+    .flatten()
     {
         planted::plant(Some(bug));
         let caught: Vec<&str> = scenarios

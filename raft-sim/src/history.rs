@@ -66,6 +66,9 @@ pub(crate) enum OperationKind {
     Open,
     /// Sets a value under an idempotency key that was used for another command. This must not take effect.
     ReusedKey,
+    /// Sets a value in a session that the cluster does not know, as after its eviction. This must not take
+    /// effect.
+    UnknownSession,
 }
 
 impl OperationKind {
@@ -102,6 +105,7 @@ enum ClientResult {
     Own(Bytes),
     Opened,
     Differs,
+    SessionExpired,
 }
 
 #[derive(Debug)]
@@ -492,6 +496,7 @@ fn command_result(kind: OperationKind, outcome: &Outcome) -> ClientResult {
     match (&outcome.result, kind) {
         (CommandResult::SessionOpen, OperationKind::Open) => ClientResult::Opened,
         (CommandResult::CommandDiffers, OperationKind::ReusedKey) => ClientResult::Differs,
+        (CommandResult::SessionExpired, OperationKind::UnknownSession) => ClientResult::SessionExpired,
         (
             CommandResult::Answer(reply),
             OperationKind::Custom { .. } | OperationKind::ObjectCommand { .. },
@@ -539,8 +544,8 @@ fn check_effect(number: u64, operation: &Operation, ran: &ExecutedWrites) {
                 assert_eq!(ran, None, "Without Effect: {operation:?} was refused, and executed");
             }
         }
-        OperationKind::ReusedKey => {
-            assert_eq!(ran(0), None, "Exactly Once: {operation:?} used a key that was used before");
+        OperationKind::ReusedKey | OperationKind::UnknownSession => {
+            assert_eq!(ran(0), None, "Exactly Once: {operation:?} has a reused key or no session, and ran");
         }
         _ => {}
     }

@@ -1,6 +1,6 @@
-//! Checks that two kinds of messages change nothing: a request for a pre-vote (dissertation §9.6), and a
-//! follower's response from an earlier term (paper §5.1: "stale"). A violation rarely causes visible harm, so
-//! this checks the rule itself.
+//! Checks that three kinds of messages change nothing: a request for a pre-vote (dissertation §9.6), and a
+//! follower's response or a leader's snapshot from an earlier term (paper §5.1: "stale"). A violation rarely
+//! causes visible harm, so this checks the rule itself.
 
 use raft_core::consensus::Consensus;
 use raft_core::message::{Message, Round};
@@ -11,6 +11,7 @@ use raft_core::types::{LogIndex, NodeId, Term};
 pub(crate) enum UnchangedState {
     PreVote { term: Term },
     OldAnswer { from: NodeId, reported: Term, known: (LogIndex, LogIndex, Round) },
+    OldSnapshot { from: NodeId, leader: Option<NodeId> },
 }
 
 fn progress(consensus: &Consensus, of: &NodeId) -> Option<(LogIndex, LogIndex, Round)> {
@@ -30,6 +31,9 @@ impl UnchangedState {
                 let known = progress(consensus, from)?;
                 Some(UnchangedState::OldAnswer { from: from.clone(), reported: reply.term, known })
             }
+            Message::InstallSnapshot(install) if install.term < consensus.term() => {
+                Some(UnchangedState::OldSnapshot { from: from.clone(), leader: consensus.leader().cloned() })
+            }
             _ => None,
         }
     }
@@ -45,6 +49,11 @@ impl UnchangedState {
                 Some(known),
                 progress(consensus, &from),
                 "An Old Answer Changes Nothing: {id} leads term {now} and took one of {from} from term {reported}"
+            ),
+            UnchangedState::OldSnapshot { from, leader } => assert_eq!(
+                leader.as_ref(),
+                consensus.leader(),
+                "An Old Snapshot Changes Nothing: {id} is in term {now}, and took one from the deposed {from}"
             ),
         }
     }

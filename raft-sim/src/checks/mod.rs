@@ -13,7 +13,8 @@
 //! | a leader commits by counting only entries of its own term | §5.4.2 | `commit_rule` |
 //! | servers use the latest configuration in their log; voters change jointly | §6 | `configurations` |
 //! | state is durable before a message depends on it | Figure 2, §5.3 | `persist_before_send` |
-//! | pre-votes and stale responses change nothing | dissertation §9.6, paper §5.1 | `ignored_messages` |
+//! | pre-votes and stale messages change nothing | dissertation §9.6, paper §5.1 | `ignored_messages` |
+//! | a follower asks only its own leader for a read index | dissertation §6.4 | `read_requests` |
 //! | followers have the entries that the leader believes they have | Figure 2 | `match_index` |
 //! | servers that applied the same entries have the same state | – | `state_hash` |
 //! | a snapshot is the same on all servers, and durable before the log is removed | §7 | `snapshots` |
@@ -71,6 +72,7 @@ mod monotonic_commit;
 mod one_vote_per_term;
 mod persist_before_send;
 pub(crate) mod quorum;
+pub(crate) mod read_requests;
 pub(crate) mod restores;
 mod sequential_replay;
 pub(crate) mod snapshot_corruption;

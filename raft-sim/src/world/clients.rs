@@ -19,6 +19,9 @@ use crate::keys_and_values::{key_name, value_of};
 use crate::objects::counting_object;
 use crate::rng::SeededRng;
 
+/// One in this many operations of a client with a session names a session that does not exist.
+const UNKNOWN_SESSION_ONE_IN: u64 = 100;
+
 /// How a client prevents a retried write from taking effect twice.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Deduplication {
@@ -178,6 +181,9 @@ impl World {
         if known.answered.is_some() && self.faults.strikes(Fault::KeyReused) {
             return OperationKind::ReusedKey;
         }
+        if is_open && self.clients.rng.one_in(UNKNOWN_SESSION_ONE_IN) {
+            return OperationKind::UnknownSession;
+        }
         if let Some(kind) = self.choose_object(protected) {
             return kind;
         }
@@ -249,6 +255,7 @@ impl World {
                 );
             }
             OperationKind::Open => Bytes::new(),
+            OperationKind::UnknownSession => kv::Command::Set { key: key_name(0), value }.encode(),
             OperationKind::ReusedKey => {
                 let (_, used) = self.clients.clients[client].answered.clone().expect("chosen because of it");
                 let data = kv::Command::Set { key: key_name(0), value }.encode();
@@ -447,6 +454,9 @@ impl Client {
             Deduplication::Keys => (format!("key {operation}"), Sequence::Only),
             Deduplication::Session if kind == OperationKind::Open => {
                 (format!("session {at}"), Sequence::Open)
+            }
+            Deduplication::Session if kind == OperationKind::UnknownSession => {
+                ("unknown session".to_owned(), Sequence::Number { number: 0, answered_below: 0 })
             }
             Deduplication::Session => {
                 let number = self.next_number;

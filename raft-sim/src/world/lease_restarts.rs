@@ -1,8 +1,9 @@
-//! Runs in which leases outlast many restarts, kills, leadership transfers and snapshots. There are no other
-//! faults, so the time in which the cluster is available is known, and these hold after every event:
+//! Runs in which leases outlast many restarts, kills, suspensions, leadership transfers and snapshots. There
+//! are no other faults, so the time in which the cluster is available is known, and these hold after every
+//! event:
 //!
 //! - No lease expires before its TTL, and no server reports less remaining time than that. Time in which no
-//!   server knows a leader does not count.
+//!   running server knows a leader does not count.
 //! - Every lease expires within the bound that `docs/reference/limits.md` states. For a key's TTL that
 //!   nobody has renewed, that bound has no grace period.
 
@@ -40,7 +41,7 @@ const TIMEOUT_MS: u64 = 500;
 /// The times of a run so far.
 #[derive(Clone, Copy, Debug, Default)]
 struct Elapsed {
-    /// In which some server knew a leader. No other time may count towards a TTL.
+    /// In which some running server knew a leader. No other time may count towards a TTL.
     at_most: Duration,
     /// In which a leader served, without what interrupted leaders may not have recorded. This must count.
     at_least: Duration,
@@ -100,7 +101,7 @@ impl World {
         });
         let mut run = LeaseRun::draw(SeededRng::stream(self.process_rng.next(), "lease restarts"));
         // A run with only some kinds of interruption has a tighter bound.
-        let kinds: Vec<u64> = (0..run.rng.between(1, 4)).map(|_| run.rng.below(6)).collect();
+        let kinds: Vec<u64> = (0..run.rng.between(1, 4)).map(|_| run.rng.below(7)).collect();
         let longest_tenure = run.leases.values().map(|lease| lease.ttl).max().unwrap_or_default() / 2;
         while !run.leases.is_empty() {
             let end = run.tenure + longest_tenure * run.rng.between(30, 100) as u32 / 100;
@@ -147,6 +148,7 @@ impl World {
         let Some(leader) = self.latest_leader().map(|node| node.at) else { return };
         let all = 0..self.nodes.len();
         let is_clean = matches!(kind, 3 | 4);
+        let mut resumes_at = self.now;
         match kind {
             0 => self.crash(leader, CrashKind::Process),
             1 => all.for_each(|at| self.crash(at, CrashKind::Process)),
@@ -163,9 +165,15 @@ impl World {
                 let deadline = self.nodes[leader].clock.read(self.now) + Duration::from_millis(TIMEOUT_MS);
                 self.enqueue_event(leader, Event::Stop { deadline });
             }
+            // A server without peers cannot tell a suspension from an idle time.
+            6 if self.nodes.len() > 1 => {
+                resumes_at = self.now + Duration::from_millis(run.rng.between(1000, 5000));
+                self.nodes.iter_mut().for_each(|node| node.paused_until = resumes_at);
+            }
+            6 => {}
             _ => self.order(leader, Task::Transfer { to: None }, TIMEOUT_MS),
         }
-        self.stops_until = self.now + COMMIT_TIME;
+        self.stops_until = resumes_at.max(self.now) + COMMIT_TIME;
         let unrecorded = if is_clean { Duration::ZERO } else { (run.tenure / 4).max(MIN_TICK_INTERVAL) };
         run.discount(unrecorded + COMMIT_TIME);
         if kind != 5 {
@@ -187,7 +195,8 @@ impl World {
         while self.now < end {
             let next = self.queue.next_at().filter(|at| *at <= end);
             let passed = next.unwrap_or(end).since(self.now);
-            let mut replicas = self.nodes.iter().filter_map(|node| node.replica.as_ref());
+            let running = self.nodes.iter().filter(|node| node.paused_until <= self.now);
+            let mut replicas = running.filter_map(|node| node.replica.as_ref());
             if replicas.any(|replica| replica.consensus().leader().is_some()) {
                 run.elapsed.at_most += passed;
             }

@@ -11,6 +11,7 @@ use raft_core::types::{Incarnation, Level, LogIndex, NodeId, Time};
 use super::clock::Clock;
 use super::dialing::Dialers;
 use super::flight_recorder::Recording;
+use crate::checks::read_requests::RecentLeaders;
 use crate::checks::{DiskCopyState, ServerView};
 use crate::disk::Disk;
 use crate::objects::counting_object::SimulatedThread;
@@ -51,6 +52,7 @@ pub(crate) struct Node {
     pub(crate) inbox: Vec<Event>,
     /// When the process will next run, if that is scheduled.
     pub(crate) wakes_at: Option<Time>,
+    pub(crate) recent_leaders: RecentLeaders,
     /// The process is paused until then.
     pub(crate) paused_until: Time,
     /// An earlier copy of the server's disk.
@@ -149,6 +151,7 @@ impl Node {
             stored_commit: LogIndex::ZERO,
             inbox: Vec::new(),
             wakes_at: None,
+            recent_leaders: RecentLeaders::default(),
             paused_until: Time::ZERO,
             copy: None,
             was_rolled_back: false,

@@ -27,7 +27,10 @@ use crate::lease_check::MAX_CLOCK_GAIN;
 use crate::recorded_store::{Memory, RecordedStore};
 
 /// The bytes of applied entries that every other process keeps in memory. The others keep all.
-const SMALL_LOG_CACHE_BYTES: usize = 500;
+const SMALL_LOG_CACHE_BYTES: usize = 8000;
+
+/// The bytes of entries that such a process loads from its disk when it starts.
+const SMALL_LOADED_LOG_BYTES: usize = 500;
 
 /// A process that rebuilds its history retains up to this many bytes of log for that.
 const MAX_HISTORY_BYTES: u64 = 8000;
@@ -163,7 +166,7 @@ impl World {
     /// Recovers the repaired log again, and leaves most of its commands on the disk.
     fn recover_partly(&self, at: usize) -> RecoveredState {
         let node = &self.nodes[at];
-        let found = recover_partly(&node.disk.seen(), &node.id, self.plan.log, SMALL_LOG_CACHE_BYTES);
+        let found = recover_partly(&node.disk.seen(), &node.id, self.plan.log, SMALL_LOADED_LOG_BYTES);
         found.expect("the log is intact").expect("the log exists").into()
     }
 
@@ -270,8 +273,11 @@ impl World {
 
     /// Checks the replica after its step, executes its actions in order, and schedules the next step.
     pub(super) fn drain(&mut self, at: usize) {
-        let replica = self.nodes[at].replica.as_mut().expect("it is up");
+        let node = &mut self.nodes[at];
+        let replica = node.replica.as_mut().expect("it is up");
+        node.recent_leaders.note(replica.consensus());
         let mut actions = replica.drain();
+        node.recent_leaders.check(replica.consensus(), &actions, node.syncing_since.is_some());
         self.capture_server(at, |timeline, sample| timeline.after_drain(at, sample, &actions));
         if let Some(level) = self.checks.after_step(&self.nodes[at].server().expect("it is up")) {
             self.check_raise(at, level);

@@ -168,6 +168,8 @@ bugs! {
     EpochMixup,
     /// A follower still obeys a leader whose term is over (paper §5.1).
     DeposedLeaderHeard,
+    /// A follower accepts the snapshot of a leader whose term is over (paper Figure 13, rule 1).
+    DeposedLeaderSnapshotTaken,
 
     // Reads.
     /// A leader reads without a round of heartbeats (dissertation §6.4, step 3).
@@ -176,6 +178,13 @@ bugs! {
     ReadBeforeTermStart,
     /// A leader gives a follower a read index without a round, although the two are no quorum.
     FollowerReadWithoutQuorum,
+    /// During a change of the voters, a follower's request confirms the leader if the two are a majority of
+    /// the new voters alone (paper §6).
+    FollowerReadIgnoresOldVoters,
+    /// Any voter's request confirms the leader if there are at most three voters, even during a change.
+    FollowerReadCountsVoters,
+    /// A follower without a leader asks any peer for a read index, which may be a deposed leader.
+    FollowerAsksAnyPeer,
     /// A new leader gives a follower a read index before an entry of its term is committed.
     FollowerReadBeforeTermStart,
     /// A round counts as confirmed without a majority, so a deposed leader still answers.
@@ -215,6 +224,8 @@ bugs! {
     AppliedIndexAheadOfData,
     /// At a start, the session table is not rebuilt from the log (dissertation §6.3).
     DedupeLostOnRestart,
+    /// A numbered command of an unknown session is executed, although it may be a retry (dissertation §6.3).
+    UnknownSessionExecuted,
     /// A forwarded command without a session is sent again after its stream broke (dissertation §6.3).
     SessionlessRetry,
     /// A command is forwarded although its client was told that it had no effect, and takes effect after
@@ -252,6 +263,8 @@ bugs! {
     LeaseEndsEarly,
     /// The timers of leases run while a full disk makes the leader refuse renewals.
     RefusedRenewalsEndLease,
+    /// The timers of leases run while the leader is suspended, so that nobody can renew them.
+    SuspensionEndsLease,
     /// The leader appends no ticks, so a restart resets the age of each lease.
     LeaseClockStopped,
     /// A lease's age is the sum of its timer and the lease clock's count.
@@ -432,6 +445,10 @@ impl Bug {
         Bug::JoiningFirstMemberIgnored,
         Bug::UnconfirmedMemberIgnored,
     ];
+
+    /// The wrong rules for a follower's reads. The scenarios of `raft-core` catch them too.
+    pub const OF_FOLLOWER_READS: &[Bug] =
+        &[Bug::FollowerReadIgnoresOldVoters, Bug::FollowerReadCountsVoters, Bug::FollowerAsksAnyPeer];
 
     /// The bugs with which one slow member delays the cluster.
     pub const OF_SLOW_MEMBERS: &[Bug] =
