@@ -40,11 +40,13 @@ markdown_extensions:
 
 nav:
   - Overview: index.md
+  - Contents: contents.md
   - Getting started:
       - getting-started/installation.md
       - getting-started/quick-start.md
       - getting-started/three-hosts.md
       - getting-started/data-model.md
+      - getting-started/comparison.md
       - getting-started/faq.md
   - Guides:
       - guides/local-clusters.md

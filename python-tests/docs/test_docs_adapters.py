@@ -12,12 +12,13 @@ from pathlib import Path
 
 import pytest
 from raft_harness import Process, eventually
-from raft_harness.doc_runner import FILE, blocks
+from raft_harness.doc_runner import FILE, block_with, blocks
 from raft_harness.ports import free_ports, is_free
 from raft_harness.process import REPOSITORY
 from raft_harness.python_binding import command, environment
 from raft_harness.web_servers import fetch, kill_group
 
+README = REPOSITORY / "README.md"
 BLOCKS = blocks(REPOSITORY / "docs/guides/sessions-and-rate-limits.md")
 
 pytestmark = [pytest.mark.full, pytest.mark.deadline(400)]
@@ -291,14 +292,15 @@ def read(key):
 """
 REQUEST = """
 from django.contrib.sessions.middleware import SessionMiddleware
-from django.core.cache import cache
+from django.core.cache import cache, caches
 from mysite.celery import read
 
 cache.set("name", "Raft")
 assert read.delay("name").get(timeout=120) == "Raft"
 session = SessionMiddleware(print).SessionStore()
 session.create()
-assert session.cache_key in cache
+cache.clear()
+assert session.cache_key in caches["sessions"]
 """
 
 
@@ -306,7 +308,7 @@ def test_the_settings_of_the_readme_replace_redis(packages: Path, tmp_path: Path
     env, (port,) = {"PYTHONPATH": str(packages), "HOME": str(tmp_path)}, free_ports(1)
     run = partial(subprocess.run, cwd=tmp_path, env=env, check=True, timeout=300)
     run([sys.executable, "-m", "django", "startproject", "mysite", "."])
-    state, settings, *_ = blocks(REPOSITORY / "README.md")
+    state, settings = block_with(README, "# state.py"), block_with(README, "# settings.py")
     (tmp_path / "state.py").write_text(state.text.replace("7300", str(port)))
     (tmp_path / "mysite/celery.py").write_text(CELERY_APPLICATION)
     with (tmp_path / "mysite/settings.py").open("a") as file:
@@ -335,12 +337,13 @@ class Second(First):
 """
 
 
-def test_the_readme_shows_a_session_that_tests_leave_alone(packages: Path, tmp_path: Path) -> None:
+def test_the_readme_shows_a_cache_entry_that_tests_leave_alone(packages: Path, tmp_path: Path) -> None:
     (temporary := tmp_path / "tmp").mkdir()
     env = {"PYTHONPATH": str(packages), "HOME": str(tmp_path), "TMPDIR": str(temporary)}
     run, port = partial(subprocess.run, cwd=tmp_path, env=env, check=True, timeout=300), free_ports(1)[0]
     run([sys.executable, "-m", "django", "startproject", "mysite", "."])
-    state, settings, command, *_ = blocks(REPOSITORY / "README.md")
+    state, settings = block_with(README, "# state.py"), block_with(README, "# settings.py")
+    command = block_with(README, "manage.py shell")
     page = blocks(REPOSITORY / "docs/libraries/web-applications.md")
     (isolation,) = [block.text for block in page if block.title == "Tests" and block.is_program]
     (tmp_path / "state.py").write_text(isolation + state.text.replace("7300", str(port)))
@@ -350,14 +353,14 @@ def test_the_readme_shows_a_session_that_tests_leave_alone(packages: Path, tmp_p
     arguments = [sys.executable, *shlex.split(command.text)[1:]]
     shell = Process(arguments, tmp_path / "log", tmp_path, env, stdin=subprocess.PIPE)
 
-    def has_session() -> bool:
-        return not is_free(port) and "django.contrib.sessions" in str(fetch(port, "/api/keys"))
+    def has_entry() -> bool:
+        return not is_free(port) and "greeting" in str(fetch(port, "/api/keys"))
 
     try:
-        eventually(has_session, "the node has the session", 120, 0.2)
+        eventually(has_entry, "the node has the entry", 120, 0.2)
         for options in ([], ["--parallel", "2"]):
             run([sys.executable, "manage.py", "test", "tests", *options])
-            assert has_session()
+            assert has_entry()
             assert list(temporary.iterdir()) == []
         shell.child.communicate(b"\n", timeout=120)
         assert shell.wait() == 0

@@ -71,7 +71,24 @@ def pay():
 def loaded():
     return {"price": Priced().price + shipping() + pricing.RATE + 10000}
 """
-README_VIEWS = """
+ACCOUNTS = """
+from raft_py import RaftNode, replicated
+
+class Accounts:
+    def __init__(self):
+        self.emails = {}
+
+    @replicated
+    def sign_up(self, username, email):
+        return self.emails.setdefault(username, email) == email and 500
+
+    def email_of(self, username):
+        return self.emails.get(username)
+
+accounts = Accounts()
+node = RaftNode("accounts", PORT, single=True, shared={"accounts": accounts}, workers=True).start()
+accounts.sign_up("ann", "ann@example.com")
+
 def pay():
     result = accounts.sign_up("500", "a@example.com")
     return {"result": result, "emails": [accounts.email_of(str(n)) for n in range(5 * 100, result + 1)]}
@@ -176,12 +193,9 @@ def test_twenty_edits_take_effect_and_keep_the_data(framework: str, tmp_path: Pa
 @pytest.mark.long
 @pytest.mark.deadline(1200)
 @pytest.mark.parametrize("framework", SERVERS)
-def test_the_example_of_the_readme_survives_ten_edits(framework: str, tmp_path: Path) -> None:
-    blocks = re.findall("```python\n(.*?)```", (REPOSITORY / "README.md").read_text(), re.DOTALL)
-    example = next(block for block in blocks if "class Accounts" in block)
+def test_a_class_that_is_called_during_its_import_survives_ten_edits(framework: str, tmp_path: Path) -> None:
     # Each edit changes the result of `sign_up`, so a replay would halt the object.
-    state = example.replace("7300", "PORT").replace("== email", "== email and 500") + README_VIEWS
-    with serving(framework, tmp_path, state, FASTAPI.replace("lifespan=lifespan", "")) as port:
+    with serving(framework, tmp_path, ACCOUNTS, FASTAPI.replace("lifespan=lifespan", "")) as port:
         for price in range(500, 511):
             wait_for_reloader()
             edit(tmp_path, str(price - 1), str(price))

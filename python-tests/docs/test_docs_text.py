@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from raft_harness.c_toolchain import require_tools
 from raft_harness.cli import run
-from raft_harness.doc_runner import blocks
+from raft_harness.doc_runner import PAGES, blocks
 from raft_harness.process import REPOSITORY
 
 CHANGELOG = REPOSITORY / "CHANGELOG.md"
@@ -81,10 +81,16 @@ def test_redirect_targets_exist() -> None:
 
 def test_folders_match_the_navigation() -> None:
     navigation = (REPOSITORY / "mkdocs.yml").read_text().partition("\nnav:")[2]
-    _, _overview, *sections = navigation.split("\n  - ")
+    _, _overview, _contents, *sections = navigation.split("\n  - ")
     for section in sections:
         folder = section.partition(":")[0].lower().replace(" ", "-")
         assert set(re.findall(r" ([\w-]+)/", section)) - {"repository"} == {folder}
+
+
+def test_the_contents_link_to_every_page() -> None:
+    docs = REPOSITORY / "docs"
+    contents = (docs / "contents.md").read_text()
+    assert not [page for page in PAGES if f"]({page.relative_to(docs)})" not in contents]
 
 
 def test_the_changelog_says_where_each_page_went() -> None:

@@ -25,12 +25,12 @@ REASON = unavailable_reason()
 
 
 def without_hidden_steps(session):
-    """Keeps only the comments that wait for output, or stand for the running cluster that a page asks for."""
+    """Keeps only the comments that wait for output, or stand for a step that the page asks for."""
     parts = []
     for kind, text in session.parts:
         if kind == "!" and text.strip() == "cluster":
             parts.append(("", "raft-server cluster"))
-        elif kind != "!" or text.strip().startswith("eventually grep"):
+        elif kind != "!" or text.strip().startswith(("eventually ", "raft-ffi/install")):
             parts.append((kind, text))
     return Session(session.title, parts, session.steps)
 
@@ -47,6 +47,4 @@ def test_the_first_pages_work_in_one_directory(tmp_path):
                 check_program(block.text, tmp_path)
             elif session := pending.pop(block.title, None):
                 check(without_hidden_steps(session), tmp_path)
-    assert {"node_0", "north", "accounts", "five"} <= {
-        path.name for path in (tmp_path / "home/raft-data").iterdir()
-    }
+    assert {"node_0", "north", "five"} <= {path.name for path in (tmp_path / "home/raft-data").iterdir()}

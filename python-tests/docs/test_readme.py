@@ -1,59 +1,67 @@
-"""README.md: its commands print the output that it shows, and it links to every page.
+"""README.md: its commands print the output that it shows. No test depends on its headings or their order.
 
-test_readme_python.py runs its Python, and test_docs_adapters.py its settings.
+test_docs_adapters.py runs its Django project, and test_fresh_machine.py its builds.
 """
 
 import os
 import re
-import tomllib
 from pathlib import Path
 
 import pytest
 from raft_harness.c_toolchain import require_tools
-from raft_harness.doc_runner import PAGES, check, sessions
+from raft_harness.doc_runner import Session, block_with, check, sessions
 from raft_harness.namespaces import unavailable_reason
 from raft_harness.process import REPOSITORY
 
 README = REPOSITORY / "README.md"
-SESSIONS = {session.title: session for session in sessions(README)}
 REASON = unavailable_reason()
+needs_namespaces = pytest.mark.skipif(REASON is not None, reason=str(REASON))
+
+OTHERS_KEEP_SELLING = """
+for terminal in ../terminal1 ../terminal2; do
+  lines=$(($(wc -l <$terminal) + 2))
+  eventually sh -c "tail -n +$lines $terminal | grep -q sold"
+done
+test -z "$(grep -h sold ../terminal? | sort | uniq -d)"
+"""
 
 
-@pytest.mark.skipif(REASON is not None, reason=str(REASON))
-def test_the_run_command(tmp_path: Path) -> None:
-    """The commands that a new user pastes: a cluster with its dashboard, and a first write."""
+def session_with(text: str) -> Session:
+    """The commands of the section that has this text in a block."""
+    title = block_with(README, text).title
+    (session,) = [session for session in sessions(README) if session.title == title]
+    return session
+
+
+@needs_namespaces
+def test_the_run_command_starts_a_cluster_that_survives_its_leader(tmp_path: Path) -> None:
     require_tools("curl")
-    session = SESSIONS["Clients, dashboard and playground"]
+    session = session_with("cargo run --release -- cluster")
     session.parts.append(("!", "curl localhost:8080 | grep '<title>Raft cluster</title>'"))
+    session.parts.append(("!", 'eventually grep -q "leads now" ../terminal0'))
     check(session, tmp_path)
 
 
-@pytest.mark.skipif(REASON is not None, reason=str(REASON))
+@needs_namespaces
+def test_a_server_c_and_python_form_one_cluster(tmp_path: Path) -> None:
+    require_tools("curl", "cc")
+    check(session_with("#include <raft.h>"), tmp_path)
+
+
+@needs_namespaces
 def test_two_of_three_replicas_continue(tmp_path: Path) -> None:
     require_tools("curl")
-    check(SESSIONS["Replicate an object, and kill a process"], tmp_path)
+    session = session_with("class Tickets")
+    session.parts.append(("!", OTHERS_KEEP_SELLING))
+    check(session, tmp_path)
 
 
-def test_it_begins_with_the_settings_and_the_commands_to_run_and_test() -> None:
-    first_screen = README.read_text().splitlines()[:35]
-    assert any("`cargo run --release -- cluster`" in line for line in first_screen)
-    assert any(line.startswith("python manage.py shell") for line in first_screen)
-    assert 'SESSION_ENGINE = "raft_py.django"' in first_screen
-    assert any("`./test`" in line for line in first_screen)
+def test_the_test_command_is_executable() -> None:
     assert os.access(REPOSITORY / "test", os.X_OK)
-    manifest = tomllib.loads((REPOSITORY / "Cargo.toml").read_text())
-    (default,) = manifest["workspace"]["default-members"]
-    assert Path(default).name == "raft-server", "or cargo run asks which"
-
-
-def test_it_links_to_every_page() -> None:
-    text = README.read_text()
-    assert not [page for page in PAGES if f"]({page.relative_to(REPOSITORY)})" not in text]
 
 
 def test_its_figures_are_those_of_the_benchmarks() -> None:
-    figures = README.read_text().partition("## Performance")[2].partition("\n## ")[0]
-    found = re.findall(r"\d[\d,]*(?:\.\d+)?(?:×| ms)|\d+,\d{3}", figures)
+    found = re.findall(r"\d[\d,.]*(?:×| ms|/s)", README.read_text())
     measured = (REPOSITORY / "testing/bench/README.md").read_text()
-    assert len(found) >= 8
+    assert found
     assert not [figure for figure in found if figure not in measured]

@@ -9,6 +9,7 @@ from raft_harness import Process
 from raft_harness.c_toolchain import require_tools
 from raft_harness.cli import run
 from raft_harness.debian_root import debian_root
+from raft_harness.doc_runner import block_with
 from raft_harness.process import REPOSITORY
 
 # The lines of README.md and docs/getting-started/quick-start.md. The leader is the node that is killed.
@@ -43,9 +44,7 @@ def test_the_quick_start_with_packages_that_were_built_here(tmp_path: Path) -> N
         assert done.code == 0, done.err
         shutil.copy(done.out.splitlines()[-1], packages)
     assert list(packages.glob("raft_py-*manylinux_2_17_*.whl")), list(packages.iterdir())
-    flags = re.MULTILINE | re.DOTALL
-    programs = re.findall(r"^```python\n(.*?)^```", (REPOSITORY / "README.md").read_text(), flags)
-    (block,) = [program for program in programs if "RaftClient" in program]
+    block = block_with(REPOSITORY / "docs/getting-started/quick-start.md", "RaftClient").text
     (packages / "first_write.py").write_text(block.replace('"Raft"', '"Raft from Python"'))
     (packages / "quick-start").write_text(QUICK_START)
     inside = ["unshare", "--net", "--pid", "--fork", "--kill-child", f"--mount-proc={root}/proc", "sh", "-c"]

@@ -179,6 +179,12 @@ def blocks(page: Path) -> list[Block]:
     return found
 
 
+def block_with(page: Path, text: str) -> Block:
+    """The page's only block that contains this text, wherever it stands."""
+    (block,) = [block for block in blocks(page) if text in block.text]
+    return block
+
+
 def _until_fence(lines: Iterator[tuple[int, str]], indent: str) -> Iterator[str]:
     for _, line in lines:
         if line == f"{indent}```":
