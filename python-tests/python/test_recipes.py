@@ -305,7 +305,7 @@ def test_a_lost_leadership_can_be_won_again() -> None:
 
 def _lose(lock: Lock | AsyncLock) -> None:
     """Lets the lease expire locally. In the cluster, a new leader resets the lease to its full TTL."""
-    lease = lock._waiters[""].lease
+    lease = lock._current.get().lease
     assert lease is not None
     assert lease.stop_renewal()
 

@@ -334,7 +334,7 @@ class AsyncElection(_AsyncTurn):
 
     async def _until_lost(self, working: asyncio.Future[T]) -> bool:
         """Awaits a task, and cancels it if leadership is lost first. Returns whether it completed."""
-        waiter = self._waiters.get("")
+        waiter = self._current.get()
         waits: set[asyncio.Future[Any]] = {working}
         if waiter is not None and waiter.lease is not None and waiter.lease.native is not None:
             ended = asyncio.ensure_future(waiter.lease.wait_until_ended(AsyncIo(self._client)))

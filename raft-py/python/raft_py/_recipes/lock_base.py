@@ -78,6 +78,26 @@ class _Waiter:
         return self.token != 0 and self.lease is not None and not self.lease.is_lost
 
 
+class _AtomicSlot:
+    """Holds at most one attempt, for all threads that share a lock object. A mutex could deadlock after a
+    fork or in a signal handler, so each method is a single operation on a dictionary, which is atomic."""
+
+    def __init__(self) -> None:
+        self._content: dict[str, _Waiter] = {}
+
+    def get(self) -> _Waiter | None:
+        """Returns the attempt, if there is one."""
+        return self._content.get("waiter")
+
+    def put_if_empty(self, waiter: _Waiter) -> bool:
+        """Returns whether the slot now holds this attempt."""
+        return self._content.setdefault("waiter", waiter) is waiter
+
+    def take(self) -> _Waiter | None:
+        """Empties the slot, and returns what it held."""
+        return self._content.pop("waiter", None)
+
+
 class _Turn(OfProcess):
     """A distributed lock. An election is a lock whose key has the program's value."""
 
@@ -90,9 +110,9 @@ class _Turn(OfProcess):
         self._name, self._ttl, self._on_lost = _checked_name(name), checked_seconds("ttl", ttl), on_lost
         # Names the recipe in warnings.
         self._kind = type(self).__name__
-        # At most one entry. Threads may share this object, and dictionary operations are atomic.
-        self._waiters: dict[str, _Waiter] = {}
-        # The attempts that wait for that entry, in arrival order.
+        # The attempt that holds the lock, or waits for it in the cluster.
+        self._current = _AtomicSlot()
+        # The attempts that wait for that slot, in arrival order.
         self._local_queue: list[_Waiter] = []
         # Whether threads or tasks have ever competed for this object.
         self._is_shared = False
@@ -129,8 +149,8 @@ class _Turn(OfProcess):
         return json.loads(_native.holder_json(min(self._permits, sys.maxsize)))
 
     def _callers_waiter(self) -> _Waiter | None:
-        # In this order, because a takeover records the former holder before it replaces the entry.
-        current = self._waiters.get("")
+        # In this order, because a takeover records the former holder before it refills the slot.
+        current = self._current.get()
         return self._former_holders.get(self._caller(), current) if self._former_holders else current
 
     def _held(self) -> _Waiter:
@@ -163,7 +183,7 @@ class _Turn(OfProcess):
             return False
         if self._former_holders.pop(self._caller(), None):
             return True
-        current = self._waiters.get("")
+        current = self._current.get()
         if current is None or current.owner is not self._caller():
             # The program releases in any thread, as in a pool. Ignoring a later release would leak the lock.
             self._former_holders.clear()
@@ -172,7 +192,7 @@ class _Turn(OfProcess):
     def _claim(self, waiter: _Waiter) -> bool:
         """Registers an attempt of the local queue. Returns False if it has to wait for another one."""
         is_first = self._first_in_queue() is waiter
-        other = self._waiters.get("")
+        other = self._current.get()
         if other is not None:
             is_own, is_inherited = other.owner is waiter.owner, not other.process.is_here()
             is_lost = other.token != 0 and not other.is_holder()
@@ -188,7 +208,7 @@ class _Turn(OfProcess):
                 raise BadRequestError(
                     f"this object already holds the lock, or waits for it: {self._name}. {advice}"
                 )
-        if is_first and self._waiters.setdefault("", waiter) is waiter:
+        if is_first and self._current.put_if_empty(waiter):
             self._former_holders.pop(waiter.owner, None)
             return True
         self._is_shared = self._is_shareable
@@ -197,13 +217,13 @@ class _Turn(OfProcess):
     @contextlib.contextmanager
     def _entering_block(self) -> Iterator[None]:
         """Surrounds the acquisition of a `with` block. Overlapping blocks show that the object is shared."""
-        other = self._waiters.get("")
+        other = self._current.get()
         if other is not None:
             other.has_contender = True
             if other.is_in_block:
                 self._is_shared = True
         yield
-        if (own := self._waiters.get("")) is not None:
+        if (own := self._current.get()) is not None:
             own.is_in_block = True
 
     def _first_in_queue(self) -> _Waiter | None:
@@ -223,7 +243,7 @@ class _Turn(OfProcess):
             while not self._claim(waiter):
                 if deadline.left() <= 0:
                     return False
-                other = self._waiters.get("")
+                other = self._current.get()
                 if other and other.lease and other.lease.is_closed:
                     raise other.lease.expiry_error(self._name)
                 await sleep(min(deadline.left(), _CLOSE_CHECK_INTERVAL))
@@ -235,13 +255,13 @@ class _Turn(OfProcess):
 
     def _is_wanted(self, waiter: _Waiter) -> bool:
         """Whether the attempt has not been released or cancelled."""
-        return self._waiters.get("") is waiter and waiter.releases in (None, self._releases)
+        return self._current.get() is waiter and waiter.releases in (None, self._releases)
 
     def _interrupted(self) -> CallInterruptedError:
         return CallInterruptedError(f"the lock was released while this call waited for it: {self._name}")
 
     def _leave(self) -> None:
-        if (waiter := self._waiters.pop("", None)) is not None:
+        if (waiter := self._current.take()) is not None:
             self._retire(waiter.lease)
         self._wake_next()
 
@@ -280,7 +300,7 @@ class _Turn(OfProcess):
             if not waiter.token:
                 # After a release, the releasing thread revokes the lease, which can take a moment.
                 is_ended = not self._is_wanted(waiter) and (waiter.lease is None or waiter.lease.has_expired)
-                if self._waiters.get("") is waiter:
+                if self._current.get() is waiter:
                     self._leave()
                 if waiter.lease is not None and not is_ended:
                     await io.end(waiter.lease, deadline.cleanup_timeout())
@@ -306,7 +326,7 @@ class _Turn(OfProcess):
                 self._retire(lease)
 
     async def _revoke_current_lease(self, io: RecipeIo) -> None:
-        waiter = self._waiters.pop("", None)
+        waiter = self._current.take()
         lease = None if waiter is None else waiter.lease
         try:
             if lease is not None:
@@ -376,7 +396,7 @@ class _BlockingTurn(_Turn):
 
     def _abandon(self, waiter: _Waiter) -> None:
         """Leaves the wait queue, if still in it. A signal handler can raise an exception at any moment."""
-        if self._waiters.get("") is waiter:
+        if self._current.get() is waiter:
             self._leave()
         if waiter.lease is not None and not waiter.lease.has_expired:
             run_blocking(BlockingIo(self._client).end(waiter.lease, REVOKE_TIMEOUT))
@@ -389,7 +409,7 @@ class _BlockingTurn(_Turn):
         self._relinquish()
 
     def _relinquish(self) -> None:
-        waiter = self._waiters.get("")
+        waiter = self._current.get()
         try:
             run_blocking(self._revoke_current_lease(BlockingIo(self._client)))
         except BaseException:
@@ -434,7 +454,7 @@ class _AsyncTurn(_Turn):
         try:
             return await self._unless_released(self._acquire(waiter, io, value, deadline))
         except asyncio.CancelledError:
-            if self._waiters.get("") is waiter:  # it had not begun, or has just succeeded
+            if self._current.get() is waiter:  # it had not begun, or has just succeeded
                 await self._relinquish()
             raise
 
