@@ -5,7 +5,6 @@ import itertools
 import random
 import signal
 from collections import Counter
-from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
@@ -13,9 +12,9 @@ from typing import Any
 
 import kombu
 import pytest
-import raft_py.celery  # noqa: F401
 from raft_harness import TIMEOUT, Cluster, eventually
 from raft_harness.celery_site import Site
+from raft_harness.kombu_clients import HOUR, connect, consuming, publish
 from raft_harness.proxy import LatencyProxy
 from raft_harness.python_binding import solo
 from raft_harness.releases import previous_package
@@ -25,9 +24,9 @@ from raft_py._adapters.celery.consumers import BatchCredit
 from raft_py._coroutines import run_blocking
 from raft_py._kv.recipe_io import BlockingIo, Deadline
 from raft_py._recipes import queue_algorithms, queue_search
-from raft_py._recipes.queue_requests import IdempotencyKey, job_id
+from raft_py._recipes.queue_requests import PRIORITY_UNIT, IdempotencyKey, job_id
 
-QUEUE, HOUR, NOW = "celery/queues/jobs", 3600, 1_800_000_000_000
+QUEUE, NOW = "celery/queues/jobs", 1_800_000_000_000
 CENTURY = 100 * 365 * 86_400_000
 
 
@@ -64,44 +63,12 @@ def fast_consumers(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def is_batch(body: str) -> bool:
-    return body.startswith('{"then":[{"txn"') and body.count('"value":"claimed ') > 1
-
-
-def connect(port: int) -> kombu.Connection:
-    return kombu.Connection(f"raft://127.0.0.1:{port}", transport_options={"claim_ttl": HOUR})
-
-
-def publish(node: RaftNode, values: Any, queue: str = "jobs", **options: Any) -> None:
-    with connect(port_of(node)) as connection:
-        producer = connection.Producer()
-        for value in values:
-            producer.publish(value, routing_key=queue, **options)
-
-
-def port_of(node: RaftNode) -> int:
-    return int(node.address.rpartition(":")[2])
+    return body.startswith('{"if":[],"then":[{"txn"') and body.count('"value":"claimed ') > 1
 
 
 def log_entries(bodies: list[str]) -> int:
     """Each request with a write takes one. The log itself also has the leader's entries for lease expiry."""
     return sum(any(f'{{"{it}":' in body for it in ("set", "delete", "increment")) for body in bodies)
-
-
-@contextlib.contextmanager
-def consuming(port: int, prefetch: int, *queues: str) -> Iterator[Callable[[int], list[Any]]]:
-    """Yields a function that receives messages until there are so many, and returns them all."""
-
-    def receive(count: int) -> list[Any]:
-        while len(messages) < count:
-            connection.drain_events(timeout=TIMEOUT)
-        return messages
-
-    messages: list[Any] = []
-    sources = [kombu.Queue(name) for name in queues or ["jobs"]]
-    with connect(port) as connection:
-        consumer = connection.Consumer(sources, on_message=messages.append, prefetch_count=prefetch)
-        with consumer:
-            yield receive
 
 
 def fetch(channel: Any) -> list[Any]:
@@ -180,16 +147,18 @@ def test_a_queue_has_consecutive_numbers_even_after_it_was_deleted(node: RaftNod
 
 
 @pytest.mark.full
-@pytest.mark.parametrize(("consecutive", "most"), [(2000, 4), (0, 5), (1000, 6)])
+@pytest.mark.parametrize(
+    ("consecutive", "priorities", "most"), [(2000, 1, 4), (0, 1, 5), (1000, 1, 6), (0, 10, 6)]
+)
 def test_a_due_task_is_found_among_2000_delayed_ones(
-    node: RaftNode, sent: list[str], consecutive: int, most: int
+    node: RaftNode, sent: list[str], consecutive: int, priorities: int, most: int
 ) -> None:
-    numbers = [n if n < consecutive else NOW + 1000 * n for n in range(2000)]
+    numbers = [n if n < consecutive else n % priorities * PRIORITY_UNIT + NOW + 1000 * n for n in range(2000)]
     for first in range(0, len(numbers), 500):
         part = numbers[first : first + 500]
         timers = [Key(f"{QUEUE}/claims/{job_id(n)}").set("delayed", ttl=HOUR) for n in part]
         node.txn([], [*timers, *(Key(f"{QUEUE}/items/{job_id(n)}").set(n) for n in part)])
-    node[f"{QUEUE}/last"], costs = numbers[-1], []
+    node[f"{QUEUE}/last"], costs = numbers[-1] % PRIORITY_UNIT, []
     with RaftClient([node.address], timeout=TIMEOUT) as client:
         for due in (numbers[n * 997 % 2000] for n in range(1, 12)):
             node.delete(f"{QUEUE}/claims/{job_id(due)}")
@@ -204,7 +173,7 @@ def test_a_due_task_is_found_among_2000_delayed_ones(
 def test_a_backlog_takes_fewer_requests_than_it_has_tasks(node: RaftNode, sent: list[str]) -> None:
     publish(node, range(64))
     sent.clear()
-    with consuming(port_of(node), 64) as receive:
+    with consuming(node.port, 64) as receive:
         assert first_deliveries(receive(64)) == list(range(64))
         assert len(sent) < 50
 
@@ -212,7 +181,7 @@ def test_a_backlog_takes_fewer_requests_than_it_has_tasks(node: RaftNode, sent: 
 @pytest.mark.full
 def test_workers_with_short_tasks_claim_batches_beside_each_other(node: RaftNode, sent: list[str]) -> None:
     publish(node, range(64))
-    with connect(port_of(node)) as connection:
+    with connect(node.port) as connection:
         channels, messages, requests = itertools.cycle([connection.channel(), connection.channel()]), [], 0
         while len(messages) < 64:
             sent.clear()
@@ -231,7 +200,7 @@ def test_three_requests_fill_the_prefetch_limit(
     node: RaftNode, sent: list[str], prefetch: int, requests: int
 ) -> None:
     publish(node, range(70))
-    with connect(port_of(node)) as connection:
+    with connect(node.port) as connection:
         (channel := connection.channel()).basic_qos(prefetch_count=prefetch)
         sent.clear()
         assert first_deliveries(fetch(channel)) == list(range(prefetch))
@@ -242,7 +211,7 @@ def test_three_requests_fill_the_prefetch_limit(
 def test_an_idle_consumer_claims_a_new_task_without_a_search(
     node: RaftNode, sent: list[str], waits: list[Any]
 ) -> None:
-    with consuming(port_of(node), 1) as receive:
+    with consuming(node.port, 1) as receive:
         eventually(lambda: waits, "it waits")
         sent.clear()
         publish(node, ["new"])
@@ -255,7 +224,7 @@ def test_idle_workers_share_long_tasks_evenly(
     node: RaftNode, workers: int, tasks: int, prefetch: int
 ) -> None:
     publish(node, range(tasks))
-    with connect(port_of(node)) as connection:
+    with connect(node.port) as connection:
         channels, counts = [connection.channel() for _ in range(workers)], Counter()
         for turn in range(tasks):
             if counts.total() < tasks:
@@ -270,7 +239,7 @@ def test_tasks_from_before_an_idle_time_do_not_allow_a_batch(
 ) -> None:
     publish(node, range(10))
     publish(node, range(10, 50), "staged")
-    with consuming(port_of(node), 64) as receive:
+    with consuming(node.port, 64) as receive:
         messages = receive(10)
         eventually(lambda: waits, "it waits")
         for message in messages:
@@ -287,7 +256,7 @@ def test_tasks_from_before_an_idle_time_do_not_allow_a_batch(
 def test_a_backlog_does_not_hold_up_another_queue(node: RaftNode, sent: list[str], prefetch: int) -> None:
     publish(node, range(50 + prefetch))
     with (
-        LatencyProxy(port_of(node), 0.015) as link,
+        LatencyProxy(node.port, 0.015) as link,
         consuming(link.port, prefetch, "jobs", "other") as receive,
     ):
         messages = receive(prefetch)
@@ -304,7 +273,7 @@ def test_a_backlog_does_not_hold_up_another_queue(node: RaftNode, sent: list[str
 @pytest.mark.usefixtures("fast_consumers")
 def test_a_batch_takes_no_place_that_became_free_after_its_search(node: RaftNode) -> None:
     publish(node, range(70))
-    with connect(port_of(node)) as connection:
+    with connect(node.port) as connection:
         (channel := connection.channel()).basic_qos(prefetch_count=17)
         fetch(channel)
         delivery = channel._receiver.receive(BlockingIo(node), channel._settings("jobs"), Deadline(0))
@@ -329,7 +298,7 @@ def test_six_workers_without_prefetching_rarely_claim_the_same_task(node: RaftNo
     count, done = 120, []
     publish(node, range(count))
     sent.clear()
-    with LatencyProxy(port_of(node), 0.015) as link, ThreadPoolExecutor(6) as pool:
+    with LatencyProxy(node.port, 0.015) as link, ThreadPoolExecutor(6) as pool:
         for worker in [pool.submit(work) for _ in range(6)]:
             worker.result()
     assert sorted(first_deliveries(done)) == list(range(count))
@@ -356,7 +325,7 @@ def test_a_batch_with_an_unknown_outcome_is_delivered_once_and_in_order(
     monkeypatch.setattr(BlockingIo, "send", lose)
     if fault == "outage":  # It outlasts the retries.
         monkeypatch.setattr(queue_algorithms, "Deadline", lambda _: Deadline(0))
-    with consuming(port_of(node), 20) as receive:
+    with consuming(node.port, 20) as receive:
         assert first_deliveries(receive(20)) == list(range(20))
         if fault == "late request":
             node._send(lost[0], TIMEOUT)
@@ -370,7 +339,7 @@ def test_large_tasks_that_do_not_fit_into_a_response_keep_their_order(
     node: RaftNode, sent: list[str]
 ) -> None:
     publish(node, ([n, "x" * 1_000_000 * (1 <= n <= 9)] for n in range(64)))
-    with consuming(port_of(node), 64) as receive:
+    with consuming(node.port, 64) as receive:
         assert [n for n, _ in first_deliveries(receive(64))] == list(range(64))
     assert any('"by":-1' in body for body in sent)
 
@@ -386,7 +355,7 @@ def test_batches_drain_a_full_store(reserve: int) -> None:
         node.txn(
             [Key(f"{QUEUE}/last").exists], [Key(f"other/{n}").increment() for n in range(1024 - reserve)]
         )
-        with connect(port_of(node)) as connection:
+        with connect(node.port) as connection:
             channel, batches = connection.channel(), []
             while sum(map(len, batches)) < count:
                 batches.append(fetch(channel))
@@ -406,7 +375,7 @@ def test_a_batch_skips_delayed_and_malformed_tasks(node: RaftNode) -> None:
     node.delete(node.keys(f"{QUEUE}/claims/")[-1])
     Queue(node, QUEUE).put("malformed")
     publish(node, range(1, 30))
-    with consuming(port_of(node), 30) as receive:
+    with consuming(node.port, 30) as receive:
         assert first_deliveries(receive(30)) == list(range(30))
     assert [it.value for it in node.items(f"{QUEUE}/claims/")] == ["delayed"] * 2
     assert [it.value for it in Queue(node, QUEUE).failed()] == ["malformed"]
@@ -429,11 +398,11 @@ def test_a_consumer_that_ends_during_a_batch_returns_it(
     send, ended = BlockingIo.send, []
     publish(node, range(20))
     monkeypatch.setattr(BlockingIo, "send", end_meanwhile)
-    with connect(port_of(node)) as connection:
+    with connect(node.port) as connection:
         consumer = connection.Consumer([kombu.Queue("jobs")], on_message=print)
         consumer.consume()
         eventually(lambda: ended and not node.keys(f"{QUEUE}/claims/"), "the claims are undone")
-    with consuming(port_of(node), 20) as receive:
+    with consuming(node.port, 20) as receive:
         assert first_deliveries(receive(20)) == list(range(20))
 
 
@@ -456,7 +425,8 @@ def test_fair_workers_take_only_what_they_can_start(node: RaftNode, tmp_path: Pa
 PRODUCER = """
 import itertools, pathlib, sys, time, tasks
 for n in itertools.takewhile(lambda n: n < 2000 and not (tasks.HERE / "stop").exists(), itertools.count()):
-    tasks.run.apply_async([name := f"{sys.argv[1]} {n}"], countdown=0.5 if n % 10 == 0 else None)
+    options = {"countdown": 0.5 if n % 10 == 0 else None, "priority": n % 10}
+    tasks.run.apply_async([name := f"{sys.argv[1]} {n}"], **options)
     tasks.record("sent", name)
     time.sleep(0.15)
 """

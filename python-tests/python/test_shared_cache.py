@@ -136,6 +136,15 @@ def test_a_value_that_does_not_fit_is_logged_and_becomes_a_miss(
             cache.add("c", large, LONG, must_fit=True)
 
 
+@pytest.mark.parametrize(
+    ("max_bytes", "limit"), [(100_000, "MAX_BYTES is 100000"), (64 << 20, "one shard .* holds 2097152 bytes")]
+)
+@pytest.mark.full
+def test_a_value_above_its_shard_is_told_its_limit(node: RaftNode, max_bytes: int, limit: str) -> None:
+    with pytest.raises(TooLargeError, match=limit):
+        Blocking(node, max_bytes).set_or_raise("export", random.randbytes(2_900_000), LONG)
+
+
 @pytest.mark.parametrize("max_bytes", [pytest.param(None, marks=pytest.mark.full), 64 << 20])
 def test_a_value_above_the_size_limits_is_compressed(node: RaftNode, max_bytes: int | None) -> None:
     cache, large = Blocking(node, max_bytes), {"schema": "field " * 800_000}

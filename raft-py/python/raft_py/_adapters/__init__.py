@@ -1,1 +1,2 @@
-"""What the adapters for Django and `limits` do in the store. This imports neither package."""
+"""What the adapters for Celery, Channels, Django, Flask and `limits` do in the store. Only the subpackage
+`celery` imports its framework."""

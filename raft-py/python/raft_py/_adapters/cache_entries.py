@@ -11,7 +11,6 @@ large pickle is compressed into one that decompresses itself when it is loaded, 
 
 from __future__ import annotations
 
-import json
 import math
 import pickle
 import re
@@ -21,7 +20,7 @@ from collections.abc import Callable
 from typing import Any, NamedTuple
 
 from raft_py._adapters.connection import escape
-from raft_py._kv.requests import MAX_TTL, Condition, Key, Operation, Request, Transacted, key_value
+from raft_py._kv.requests import MAX_TTL, Condition, Key, Operation
 
 HASHES = 1 << 16
 NUMBER_SUFFIX = "#number"
@@ -30,13 +29,14 @@ _NEVER = b"\xff" * DEADLINE_BYTES
 LOCK_DEADLINE = _NEVER[:-1] + b"\xfe"
 """Marks a lock, which is never evicted. Only its TTL ends it, so the hosts' clocks do not matter."""
 _HASH_AND_NAME = re.compile(r"[0-9a-f]{4}/([^#]*)")
-# Every supported version of Python reads it.
+# Hosts may run different versions of Python. Every supported one reads this protocol.
 _PICKLE_PROTOCOL = 5
 # What a key and its lease take in a node's memory, roughly, beyond the key and the value.
 _KEY_OVERHEAD = 256
 # A longer pickle is compressed, because it is near the default maximum value size or above it.
 _MAX_UNCOMPRESSED_BYTES = 1 << 20
-# Compressing random bytes is slow and gains nothing. So many samples of this size are tried first.
+# Compressing random bytes is slow and gains nothing. So a pickle is compressed only if a part of it shrinks,
+# which consists of _SAMPLES evenly spaced pieces of _SAMPLE_BYTES each.
 _SAMPLES, _SAMPLE_BYTES = 16, 4096
 
 
@@ -55,7 +55,7 @@ class Expiry(NamedTuple):
 
     @classmethod
     def of(cls, stored: bytes) -> Expiry:
-        """Returns that of a stored entry."""
+        """Returns the expiry of an entry from the value of its first key."""
         deadline = stored[:DEADLINE_BYTES]
         seconds = int.from_bytes(deadline, "big") / 1e6 - time.time()
         return cls(deadline, None if seconds >= MAX_TTL else seconds)
@@ -106,7 +106,7 @@ def key_of(prefix: str, name: str) -> str:
 
 
 def hash_of(prefix: str, key: str) -> int:
-    """Returns the hash in such a key."""
+    """Returns the hash in the key of an entry."""
     return int(key[len(prefix) :].partition("/")[0], 16)
 
 
@@ -159,19 +159,6 @@ def content_of(stored: object, number: object) -> bytes | int | None:
     return stored[DEADLINE_BYTES:] or (number if isinstance(number, int) else None)
 
 
-def reading(key: str) -> Request[Transacted]:
-    """Reads an entry. The only result is its content, as of `content_of`. Each local `get` sends this
-    transaction, so it avoids the CPU time of `transact`."""
-    start = json.dumps(key)[:-1]
-    body = f'{{"then":[{{"get":{{"key":{start}{NUMBER_SUFFIX}"}}}},{{"get":{{"key":{start}"}}}}]}}'
-    return Request("POST", "/api/txn", body, _read_content)
-
-
-def _read_content(response: Any) -> Transacted:
-    number, stored = [it["items"] and key_value(it["items"][0]).value for it in response["results"]]
-    return Transacted(True, [content_of(stored, number)], response["revision"])
-
-
 def with_deadline(stored: bytes, expiry: Expiry) -> bytes:
     """Replaces the deadline in the value of an entry's first key."""
     return expiry.deadline + stored[DEADLINE_BYTES:]
@@ -183,7 +170,7 @@ def is_live(stored: object) -> bool:
 
 
 def live(key: str) -> Condition:
-    """The same as a condition."""
+    """As `is_live`, as the condition of a transaction."""
     return Key(key).value > _last_expired()
 
 
@@ -198,7 +185,8 @@ def deletion(key: str) -> list[Operation]:
 
 
 def _last_expired() -> bytes:
-    """Sorts after each value whose deadline is now, because no pickle begins with this byte."""
+    """Returns a value that sorts after those of all expired entries, and before all others. The added byte
+    covers the entries whose deadline is exactly now, because each pickle begins with a lower one."""
     return _timestamp(time.time()) + b"\xff"
 
 

@@ -19,7 +19,8 @@ from raft_py._errors import RETRY_DELAY, BadRequestError, TooLargeError
 from raft_py._kv import composite_requests
 from raft_py._kv.requests import Condition, Key, Operation, Page, first_match
 
-# A shard's budget is at least this, unless the whole cache is smaller. It holds the default longest value.
+# A shard's budget in bytes is at least this, unless the whole cache is smaller. So the longest value that
+# nodes accept by default fits into a shard.
 _MIN_BUDGET = 2 << 20
 _EVICTED_PER_REQUEST = 256
 # Seconds after which another writer replaces one that has not finished its eviction.
@@ -27,7 +28,7 @@ _EVICTION_TTL = 3.0
 
 
 class _Usage(NamedTuple):
-    """An entry, in the order of eviction."""
+    """What an entry takes. These tuples sort in the order in which their entries are evicted."""
 
     is_live: bool
     last_written: int
@@ -60,6 +61,17 @@ class Shard(NamedTuple):
     def _eviction_marker(self) -> str:
         return f"{self._counter}/evicting"
 
+    def size_limit_text(self, max_bytes: int) -> str:
+        """Explains why an entry above the budget does not fit, and what would help."""
+        if max_bytes < _MIN_BUDGET:
+            return (
+                f"MAX_BYTES is {max_bytes}, which limits an entry too: raise that, or cache a smaller value"
+            )
+        return (
+            f"an entry must fit into one shard of the cache, which holds {self.budget} bytes. A shard has "
+            "2 to 4 MiB however large MAX_BYTES is, so keep larger values elsewhere"
+        )
+
     def has_space(self, size: int) -> Condition:
         """Holds if so many bytes may be written. It fails for a shard that was never measured."""
         return Key(self._counter).value < self.budget - size + 1
@@ -71,7 +83,7 @@ class Shard(NamedTuple):
     def initialize(self) -> Operation:
         """Creates the counter of a new, empty shard. Its result is None for any other shard."""
         counter, keys = Key(self._counter), cache_entries.range_of(self.prefix, self.first, self.last)
-        return first_match([([counter.absent, composite_requests.range_is_empty(*keys)], [counter.set(0)])])
+        return first_match([([counter.absent, composite_requests.KeyRange(*keys).absent], [counter.set(0)])])
 
     async def make_space(self, store: CacheConnection, size: int) -> None:
         """Evicts entries so that `size` bytes fit, or waits while another writer evicts."""
@@ -81,7 +93,7 @@ class Shard(NamedTuple):
         )
         try:
             (has_begun,) = (await store.txn([], [begin])).results
-        except TooLargeError:  # The store is full.
+        except TooLargeError:  # The store is too full for the marker, so evict without it.
             has_begun = True
         if has_begun:
             await self._evict(store, size)
@@ -106,7 +118,8 @@ class Shard(NamedTuple):
             evictions.append(first_match([([unchanged], cache_entries.deletion(entry.key))]))
         for start in range(0, len(evictions), _EVICTED_PER_REQUEST):
             await store.txn([], evictions[start : start + _EVICTED_PER_REQUEST])
-        # Writes since the counter was read stay in it. Of concurrent corrections, only one applies.
+        # The correction is an increment, so the counter keeps the writes that were made since it was read.
+        # Two writers may have measured at the same time, and only the first one's correction may apply.
         is_first = measured.revision == (previous.revision if previous else 0)
         correction = counter.increment(used - (counted.value if counted else 0))
         end = Key(self._eviction_marker).delete()

@@ -1,14 +1,95 @@
-"""Requests that `Key` and `Prefix` cannot express: those on ranges of keys, and a counter with a TTL."""
+"""Requests and operations that the public `Key` and `Prefix` cannot express, such as those on key ranges."""
 
 from __future__ import annotations
 
 import json
 import operator
-from typing import Any
+from collections.abc import Callable, Sequence
+from typing import Any, NamedTuple, TypeVar
 from urllib.parse import urlencode
 
-from raft_py._kv.requests import Condition, Key, KeyWrite, Operation, Page, Request, key_value, read_page
+from raft_py._kv.requests import (
+    Condition,
+    Key,
+    KeyWrite,
+    Operation,
+    Page,
+    Request,
+    Transacted,
+    first_match,
+    key_value,
+    read_page,
+    transact,
+)
 from raft_py._types import KeyValue
+
+T = TypeVar("T")
+U = TypeVar("U")
+
+
+class KeyNames(NamedTuple):
+    """The first keys of a range."""
+
+    keys: list[str]
+    has_more: bool
+
+
+class KeyRange:
+    """The keys from `start` up to but not including `end`, in a transaction."""
+
+    def __init__(self, start: str, end: str) -> None:
+        self._where = {"from": start, "to": end}
+
+    @property
+    def absent(self) -> Condition:
+        """Holds if there is no such key."""
+        return Condition(json.dumps({**self._where, "absent": True}))
+
+    def count(self) -> Operation:
+        """Its result is the number of keys."""
+        return Operation(json.dumps({"get": {**self._where, "count": True}}), operator.itemgetter("count"))
+
+    def delete(self) -> Operation:
+        """Deletes the keys. Its result is their number."""
+        return Operation(json.dumps({"delete": self._where}), operator.itemgetter("count"))
+
+    def keys(self, limit: int, *, descending: bool = False) -> Operation:
+        """Lists up to `limit` keys, for `run_all`. Its result is `KeyNames`, which omits binary keys."""
+
+        def read(found: Any) -> KeyNames:
+            return KeyNames([row["key"] for row in found["items"] if "key" in row], found["more"])
+
+        order = "descending" if descending else "ascending"
+        listing = {**self._where, "order": order, "limit": limit, "values": False}
+        return Operation(json.dumps({"get": listing}), read)
+
+
+def set_with_lease(key: Key, value: Any, ttl: float) -> Operation:
+    """Sets a key with a TTL. Its result is the key's revision, and the ID of its new lease."""
+    return Operation(key.set(value, ttl=ttl)._text, operator.itemgetter("revision", "lease"))
+
+
+def run_all(operations: Sequence[Operation]) -> Request[Transacted]:
+    """Runs operations in one transaction. Unlike `transact`, it accepts listings that end at their limit."""
+
+    def read(response: Any) -> Transacted:
+        results = [operation._read(result) for operation, result in zip(operations, response["results"])]
+        return Transacted(True, results, response["revision"])
+
+    return Request("POST", "/api/txn", transact((), operations, ()).body, read)
+
+
+def first_match_request(branches: Sequence[tuple[list[Condition], list[Operation]]]) -> Request[Any]:
+    """As `first_match`, but as a request. Its first branch is in the outer transaction, the only one whose
+    deletes free space under the quota for its writes."""
+    (conditions, then), *others = branches
+    request = transact(conditions, then, [first_match(others)] if others else [])
+    return converted(request, lambda done: done.results if done else next(iter(done.results), None))
+
+
+def converted(request: Request[T], convert: Callable[[T], U]) -> Request[U]:
+    """Returns the same request, whose result is passed through a function."""
+    return Request(request.method, request.path, request.body, lambda it: convert(request.read(it)))
 
 
 def increment_with_ttl(key: str, by: int, ttl: float) -> Request[int]:
@@ -47,11 +128,6 @@ def truncated(listing: Request[Page], length: int) -> Request[tuple[Page, list[i
     """Lists only the first bytes of binary values, and the full size of each value."""
     path = f"{listing.path}&truncate={length}"
     return Request("GET", path, "", lambda response: (read_page(response), response["sizes"]))
-
-
-def range_is_empty(start: str, end: str) -> Condition:
-    """Holds if there is no key from `start` up to but not including `end`."""
-    return Condition(json.dumps({"from": start, "to": end, "absent": True}))
 
 
 def delete_range(start: str, end: str) -> Request[int]:
