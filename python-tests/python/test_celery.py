@@ -82,9 +82,7 @@ def worker(node: RaftNode, directory: Path, *options: str, ttl: float = TIMEOUT)
             yield tasks
 
 
-@pytest.mark.parametrize(
-    "pool", ["prefork", *(pytest.param(it, marks=pytest.mark.full) for it in ("threads", "solo", "gevent"))]
-)
+@pytest.mark.parametrize("pool", ["prefork", *map(full, ("threads", "solo", "gevent", "eventlet"))])
 def test_a_worker_runs_workflows_and_leaves_only_results(node: RaftNode, tmp_path: Path, pool: str) -> None:
     with worker(node, tmp_path, "--pool", pool, "--hostname", "w@h") as tasks:
         add = tasks.add

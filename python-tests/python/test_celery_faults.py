@@ -65,14 +65,16 @@ def test_a_partitioned_worker_stops_starting_tasks_that_it_cannot_acknowledge(
         assert site.counts()["1"] == 1
 
 
-@pytest.mark.parametrize("pool", [full("prefork"), pytest.param("gevent", marks=pytest.mark.long)])
+@pytest.mark.parametrize(
+    "pool", [full("prefork"), *(pytest.param(it, marks=pytest.mark.long) for it in ("gevent", "eventlet"))]
+)
 def test_a_worker_exits_at_sigterm_in_an_outage(tmp_path: Path, pool: str) -> None:
     with solo() as node, Site(tmp_path, f"raft://{node.address}") as site:
         worker = site.worker("w", "--pool", pool)
         node.stop()
         eventually(lambda: "still waiting for the cluster" in worker.output(), "it notices the outage")
         worker.send(signal.SIGTERM)
-        assert worker.wait(2 * TIMEOUT) == 0  # With gevent, the timeouts of its consumers add up.
+        assert worker.wait(2 * TIMEOUT) == 0  # Its last requests time out one after the other.
 
 
 @pytest.mark.full

@@ -16,6 +16,8 @@ class Mode(enum.Enum):
 
     BLOCKING = "blocking"
     """It blocks its thread and never yields, so `run_blocking` can run it."""
+    YIELDING = "yielding"
+    """As `BLOCKING`, but the greenlets of gevent or eventlet run meanwhile, and may interrupt the caller."""
     ASYNC = "async"
     """It yields to its event loop."""
     BATCH = "batch"

@@ -33,12 +33,14 @@ class EndpointError(BadRequestError, ConfigError):
 
 
 class Connection(Calls):
-    """The calls of a node or client, as coroutines for a blocking or an async caller."""
+    """The calls of a node or client, as coroutines for a blocking or an async caller. A blocking call yields
+    to other greenlets, as one of Redis's client does."""
 
     __slots__ = ("_backend", "_mode")
 
     def __init__(self, location: object, mode: Mode) -> None:
-        self._backend, self._mode = _backend_at(location), mode
+        self._backend = _backend_at(location)
+        self._mode = Mode.YIELDING if mode is Mode.BLOCKING else mode
 
     @property
     def backend(self) -> Backend:

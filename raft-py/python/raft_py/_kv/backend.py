@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import copy
 import time
+from functools import partial
 from typing import Any, TypeVar, cast
 
 from raft_py._coroutines import Mode
@@ -18,6 +19,7 @@ from raft_py._errors import (
     UnreachableError,
 )
 from raft_py._kv.deferred_writes import BATCH_LEVEL, DeferredCommand, DeferredRequest
+from raft_py._kv.greenlets import yielding
 from raft_py._kv.handle import Handle
 from raft_py._kv.requests import Request
 from raft_py._objects.machine_protocol import EXCEPTION_QUERY, NO_DETAILS, PARTIAL_ERROR, ProtocolsByObject
@@ -59,6 +61,8 @@ class Backend:
         handle = self._handle_for(name)
         if mode is Mode.ASYNC:
             return await handle.call(name, *arguments)
+        if mode is Mode.YIELDING:
+            return yielding(partial(getattr(handle.native, name), *arguments))
         return getattr(handle.native, name)(*arguments)
 
     def _handle_for(self, _name: str) -> Handle:

@@ -17,6 +17,7 @@ from raft_py._coroutines import Mode
 from raft_py._errors import RETRY_DELAY, NotRunningError, RaftError
 from raft_py._kv.backend import Backend
 from raft_py._kv.common_api import BlockingCalls, Calls
+from raft_py._kv.greenlets import yielding
 from raft_py._kv.requests import Request
 from raft_py._kv.watch import AsyncWatch, Change, Watch, open_async_watch, path
 from raft_py._platform import call_in_loop, now
@@ -113,6 +114,8 @@ class BlockingIo:
     """Blocks the thread. With `is_wanted`, calls raise CallInterruptedError once that returns False, and
     NotRunningError once the node or client is closed."""
 
+    _mode = Mode.BLOCKING
+
     def __init__(self, store: Store, is_wanted: Callable[[], bool] | None = None) -> None:
         if not isinstance(store, BlockingCalls):
             raise TypeError(
@@ -122,14 +125,17 @@ class BlockingIo:
         self._store, self.backend, self._is_wanted = store, store._backend, is_wanted
         self._check = None if is_wanted is None else partial(_should_continue, self.backend, is_wanted)
 
+    def _call_native(self, call: Callable[[], T]) -> T:
+        return call()
+
     async def send(self, request: Request[T], max_timeout: float = math.inf) -> T:
         """Sends a request."""
         limit = min(max_timeout, self.backend.timeout)
-        return self._store._send(request, limit, "linearizable", self._check)
+        return self._call_native(partial(self._store._send, request, limit, "linearizable", self._check))
 
     async def take(self, request: Request[T], _undo: Undo, max_timeout: float = math.inf, /) -> T:
         """Sends a request. If a signal handler raises an exception meanwhile, the outcome is unknown."""
-        return await BlockingIo(self._store).send(request, max_timeout)
+        return await type(self)(self._store).send(request, max_timeout)
 
     async def pause(self, seconds: float) -> None:
         """Waits."""
@@ -147,7 +153,8 @@ class BlockingIo:
         """Waits for changes."""
         deadline, needed = Deadline(seconds), condition.needed
         what = path(condition.prefix, condition.key, condition.since, False)
-        watch: Watch = Watch(self._store._calls().watch(what, max(seconds, _MIN_TIMEOUT), self._check))
+        begin = partial(self._store._calls().watch, what, max(seconds, _MIN_TIMEOUT), self._check)
+        watch: Watch = Watch(self._call_native(begin))
         while left := deadline.left():
             needed -= condition.matches(changes := watch._take_revision(watch.next(left)))
             if needed <= 0:
@@ -157,11 +164,11 @@ class BlockingIo:
     async def call(self, name: str, argument: object, max_timeout: float) -> Any:
         """Calls a native method."""
         limit = min(max_timeout, self.backend.timeout)
-        return await self.backend.call(Mode.BLOCKING, name, argument, limit, self._check)
+        return await self.backend.call(self._mode, name, argument, limit, self._check)
 
     async def end(self, lease: ManagedLease, limit: float = math.inf) -> None:
         """Releases a lease, even after cancellation."""
-        io = BlockingIo(self._store)
+        io = type(self)(self._store)
         try:
             await lease.release(io, limit)
         except BaseException:  # From a signal handler. The program may be about to end.
@@ -174,6 +181,16 @@ class BlockingIo:
     def notify_lost(self, on_lost: Callable[[], object]) -> None:
         """Invokes the callback on another thread."""
         _threads.start_thread(on_lost)
+
+
+class YieldingIo(BlockingIo):
+    """Lets other greenlets run during a request. A caller that they interrupt never gets the response, so
+    this must not serve `Queue.get`, whose response is the only copy of an item."""
+
+    _mode = Mode.YIELDING
+
+    def _call_native(self, call: Callable[[], T]) -> T:
+        return yielding(call)
 
 
 class _UncancellableTask(asyncio.Task):  # type: ignore[type-arg]

@@ -26,7 +26,8 @@ from raft_py._kv.requests import MAX_TTL, Key
 from raft_py._log import CELERY_LOG
 
 _KEYS_PER_REQUEST = 256
-# Polling more results would cost more than watching those of the whole application.
+# A caller polls the results of a group of up to this many tasks. For a larger group, it is cheaper to watch
+# all results of the application.
 _MAX_POLLED = 1000
 Meta = dict[str, Any]
 
@@ -42,7 +43,7 @@ class RaftBackend(KeyValueStoreBackend):
     def __reduce__(self, args: tuple[Any, ...] = (), kwargs: dict[str, Any] | None = None) -> Any:
         return super().__reduce__(args, {**(kwargs or {}), "url": self.url, "expires": self.expires})
 
-    # Importing the location may start a node, which a program that uses no result does not need.
+    # This is lazy, because importing the URL's location may start a node, and a program may use no results.
     @cached_property
     def _keys(self) -> Namespace:
         return Namespace(self.url, self.app.conf.result_backend_transport_options or {})
@@ -145,7 +146,7 @@ class RaftBackend(KeyValueStoreBackend):
     ) -> Iterator[tuple[str, Any] | None]:
         """Watches the last task for one period, or until it is ready. A group cannot be complete earlier."""
         last, period = next(reversed(pending)), Deadline(wait())
-        with self._keys.store.watch(key=last, since=since) as watch:
+        with self._keys.watch(key=last, since=since) as watch:
             while last in pending and (left := period.left()):
                 if (change := watch.next(left)) and not change.deleted:
                     yield last, change.value
@@ -154,7 +155,7 @@ class RaftBackend(KeyValueStoreBackend):
         self, pending: dict[str, str], since: int, wait: Callable[[], float]
     ) -> Iterator[tuple[str, Any] | None]:
         prefix = next(iter(pending)) if len(pending) == 1 else self._key("")
-        with self._keys.store.watch(prefix, since=since) as watch:
+        with self._keys.watch(prefix, since=since) as watch:
             period = Deadline(wait())
             while pending:
                 if not (left := period.left()):
@@ -167,7 +168,8 @@ class RaftBackend(KeyValueStoreBackend):
         return Chord(self._keys, group_id, _ttl(getattr(self, "chord_expires", self.expires)))
 
     def apply_chord(self, header_result_args: tuple[str, Any], *_: Any, **__: Any) -> None:
-        # Any other sequence is lazy, and has no nested groups.
+        # Only a header with nested groups needs its structure stored. If `results` is neither a list nor a
+        # tuple, it is a lazy sequence, which has no nested groups and must not be iterated here.
         group_id, results = header_result_args
         if type(results) in (list, tuple) and any(isinstance(it, GroupResult) for it in results):
             structure = self.app.GroupResult(*header_result_args).as_tuple()

@@ -16,9 +16,11 @@ from raft_py._adapters.celery.tokens import warn_of_token_as_user
 from raft_py._adapters.connection import Connection, checked_prefix, location_in
 from raft_py._coroutines import Mode, run_blocking
 from raft_py._errors import ConfigError, TooLargeError
-from raft_py._kv.recipe_io import BlockingIo, Deadline
+from raft_py._kv.greenlets import yielding
+from raft_py._kv.recipe_io import Deadline, YieldingIo
 from raft_py._kv.requests import Request
 from raft_py._kv.store import Store, blocking_view
+from raft_py._kv.watch import Watch
 from raft_py._recipes.recipe_algorithms import list_keys, retry_during_outage
 from raft_py._types import KeyValue
 
@@ -38,15 +40,15 @@ class Namespace:
             with cwd_in_path():  # The command `celery` finds the application's modules in this way.
                 self.connection = Connection(location, Mode.BLOCKING)
         self.store = cast(Store, blocking_view(self.connection))
-        self.io = BlockingIo(self.store)
+        self.io = YieldingIo(self.store)
 
     def key(self, *parts: str) -> str:
         """Joins names, which may contain slashes, to a key."""
         return self._prefix + "/".join(quote(part, safe="@:") for part in parts)
 
     def run(self, attempt: Callable[[], Awaitable[T]]) -> T:
-        """Makes calls. Within a task, retries them until an outage ends: Celery would acknowledge the task
-        although its result, its retry or the rest of its chain is lost."""
+        """Makes calls. Within a task, retries them until an outage ends. If they raised an error instead,
+        Celery would acknowledge the task, although its result, its retry or the rest of its chain is lost."""
         task = get_current_worker_task()
         deadline = Deadline(None if task is not None and not task.request.is_eager else 0)
         return run_blocking(retry_during_outage(self.io, deadline, attempt))
@@ -57,7 +59,15 @@ class Namespace:
 
     def items(self, prefix: str, max_timeout: float = math.inf) -> list[KeyValue]:
         """Lists keys, as `run` does."""
-        return self.run(partial(list_keys, self.io, prefix, True, max_timeout))[0]
+        return self.listing(prefix, max_timeout)[0]
+
+    def listing(self, prefix: str, max_timeout: float = math.inf) -> tuple[list[KeyValue], int]:
+        """As `items`, and also returns the revision at which they were listed."""
+        return self.run(partial(list_keys, self.io, prefix, True, max_timeout))
+
+    def watch(self, prefix: str = "", *, key: str | None = None, since: int | None) -> Watch[Any]:
+        """Begins a watch. Other greenlets run while it is being established."""
+        return yielding(partial(self.store.watch, prefix, key=key, since=since))
 
 
 @contextmanager

@@ -22,7 +22,7 @@ from raft_py._recipes.recipe_algorithms import retry_during_outage
 _CLAIMS_PER_REQUEST = 100
 # Seconds for which the thread waits for more work.
 _LINGER = 5.0
-# Seconds of outage after which it gives up. The claims then expire.
+# Seconds of outage after which the thread gives up. The claims then expire.
 _MAX_OUTAGE = 3600.0
 # Seconds after which a pending write is overdue.
 _OVERDUE = 0.25
@@ -35,8 +35,10 @@ class _Settlement(NamedTuple):
     claim: Claim
     operation: Operation
     move: _Move | None
-    """Ends the claim instead, unless the store is full. It sends the message, so it is not batched."""
+    """Moves the message to another key. That takes a request of its own, because it contains the message.
+    `operation` then does nothing, and ends the claim only if a full store has refused the move."""
     due: Deadline
+    """When the write counts as overdue."""
 
 
 class Settler:
@@ -45,7 +47,7 @@ class Settler:
     def __init__(self, keys: Namespace) -> None:
         self._io, self._changed = keys.io, threading.Condition()
         self._pending: list[_Settlement] = []
-        self._has_thread = False
+        self._has_thread, self._settled_count = False, 0
 
     def acknowledge(self, claim: Claim) -> None:
         """Deletes a message, even if its claim was lost: it need not be delivered again."""
@@ -66,20 +68,22 @@ class Settler:
         self._add(claim, [([claim.guard], [hide])], partial(claim.set_aside, self._io, error))
 
     def unclaim(self, claim: Claim) -> None:
-        """Returns a message that was not delivered."""
+        """Puts back a message that kombu has not received, so that does not count as a delivery."""
         self._add(claim, [([claim.guard], [claim.keys.claim.delete(), _uncount(claim)])])
 
     def postpone(self, claim: Claim, delay: float) -> None:
-        """Hides a message that was not delivered."""
+        """As `unclaim`, and hides the message for a delay."""
         self._add(claim, [([claim.guard], [claim.keys.claim.set(DELAYED, ttl=delay), _uncount(claim)])])
 
     def flush(self) -> None:
-        """Waits until the cluster has these changes, or the timeout of the node or client has passed."""
+        """Waits until the cluster has the changes so far, or the timeout of the node or client has passed.
+        It does not wait for those that other threads or greenlets add meanwhile, which may never end."""
         with self._changed:
-            self._changed.wait_for(lambda: not self._pending, self._io.backend.timeout)
+            needed = self._settled_count + len(self._pending)
+            self._changed.wait_for(lambda: self._settled_count >= needed, self._io.backend.timeout)
 
     def wait_while_overdue(self, timeout: float) -> None:
-        """Waits only if the cluster is slow to respond."""
+        """Waits while the oldest pending write is overdue, which happens only if the cluster is slow."""
         with self._changed:
             self._changed.wait_for(lambda: not self._pending or self._pending[0].due.left(), timeout)
 
@@ -103,6 +107,7 @@ class Settler:
                 settlement.claim.reservation.forget()
             with self._changed:
                 del self._pending[: len(batch)]
+                self._settled_count += len(batch)
                 self._changed.notify_all()
 
     async def _send(self, batch: list[_Settlement]) -> None:
