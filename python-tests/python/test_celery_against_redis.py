@@ -78,6 +78,23 @@ def test_etas_revocations_and_requeues(on_both: Compare, acks_late: bool, zone: 
     assert dict(raft[-3:]) == pytest.approx(dict(redis[-3:]), abs=TOLERANCE)
 
 
+@pytest.mark.parametrize("steps", [None, list(range(10)), [2, 5]], ids=str)
+def test_priorities(on_both: Compare, steps: list[int] | None) -> None:
+    priorities = [9, 255, None, -1, 7, 2, 5, 3, 0, 12, 1, 4]
+
+    def scenario(site: Site, _scheme: str, _port: int) -> float:
+        for priority in priorities:
+            site.send(str(priority), priority=priority)
+        site.worker("w")
+        eventually(lambda: site.counts().total() == len(priorities), "all tasks have run")
+        return 0
+
+    redis, raft = on_both(
+        scenario, f"broker_transport_options={ {'priority_steps': steps} if steps else {} }"
+    )
+    assert [name for name, _ in raft] == [name for name, _ in redis] != list(map(str, priorities))
+
+
 @contextlib.contextmanager
 def paused(worker: Process) -> Iterator[None]:
     os.killpg(worker.pid, signal.SIGSTOP)

@@ -26,7 +26,7 @@ pub(crate) enum QueueCommand {
         /// Only keys that start with this
         prefix: Option<String>,
     },
-    /// List up to 50 jobs of a queue, the oldest first
+    /// List up to 50 jobs of a queue, in the order of delivery
     Jobs {
         /// The queue's name
         queue: String,

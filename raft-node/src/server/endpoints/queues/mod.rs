@@ -49,7 +49,7 @@ struct QueueCounts {
     failed: u64,
 }
 
-/// A page of at most 50 jobs, the oldest first.
+/// A page of at most 50 jobs, in the order of delivery.
 #[derive(Serialize, ToSchema)]
 pub(super) struct JobListing {
     jobs: Vec<Job>,

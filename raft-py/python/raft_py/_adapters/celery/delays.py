@@ -24,8 +24,11 @@ _REVOCATIONS_PER_REQUEST = 256
 
 
 def delay_of(headers: Mapping[str, Any]) -> float:
-    """Returns how long the store should hide a message. That leaves a sixteenth of the time until its ETA,
-    because an outage extends a delay. A consumer hides it again, until the worker can wait for the rest."""
+    """Returns for how many seconds the store should hide a message.
+
+    An outage extends a delay, so the delay ends early, by a sixteenth of the time until the ETA. The consumer
+    that then claims the message hides it again, until the ETA is so near that its worker can hold the task.
+    """
     if not (eta := headers.get("eta")):
         return 0
     try:
@@ -47,7 +50,7 @@ def store_revocations(keys: Namespace, task_ids: Sequence[str]) -> None:
 
 
 def is_revoked(keys: Namespace, headers: Mapping[str, Any], after: int = 0) -> bool:
-    """Whether a task has an ETA, and a revocation that was stored after a revision."""
+    """Whether a task has an ETA, and its revocation was stored after the revision `after`."""
     if not headers.get("eta") or "id" not in headers:
         return False
     (found,) = keys.send(requests.transact((), [_revocation(keys, headers["id"]).get()], ())).results

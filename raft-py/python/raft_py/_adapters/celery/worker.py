@@ -9,6 +9,7 @@ from functools import partial, partialmethod
 from typing import Any
 
 from celery import signals
+from celery.concurrency.solo import TaskPool as SoloPool
 from celery.concurrency.thread import TaskPool as ThreadPool
 from celery.exceptions import TaskRevokedError
 from celery.worker import state
@@ -31,24 +32,30 @@ def install_hooks() -> None:
     # A starting worker then learns from the others which tasks are revoked.
     Mingle.compatible_transports = {*Mingle.compatible_transports, RaftTransport.driver_type}
     Mingle.sync = partialmethod(_mingle, Mingle.sync)
-    Tasks.start = partialmethod(_declare_queues, Tasks.start)
+    Tasks.start = partialmethod(_prepare_consumers, Tasks.start)
     Panel.data["revoke"] = partial(_revoke, Panel.data["revoke"])
     signals.task_received.connect(_check_claim_at_start)
     signals.celeryd_after_setup.connect(_survive_malformed_tasks)
 
 
 def _mingle(step: Any, original: Callable[..., None], consumer: Any) -> None:
-    """A worker must be able to start and to drain a full store."""
+    """Asking the other workers for their revocations is a write, which a full store refuses. The worker
+    starts nonetheless, because it may be needed to drain that store."""
     try:
         original(step, consumer)
     except TooLargeError as error:
         CELERY_LOG.warning("this worker starts without the revocations of the others, because of: %s", error)
 
 
-def _declare_queues(step: Any, original: Callable[..., None], consumer: Any) -> None:
-    """Nor may a new queue stop it. Other programs get the error, because they may never consume the queue."""
+def _prepare_consumers(step: Any, original: Callable[..., None], consumer: Any) -> None:
+    """Wraps the step in which a worker declares its queues."""
     if not isinstance(transport := consumer.connection.transport, RaftTransport):
         return original(step, consumer)
+    # The solo pool ignores `--concurrency`, and only `--autoscale` sets `max_concurrency`.
+    concurrency = getattr(consumer.controller, "max_concurrency", None) or consumer.controller.concurrency
+    transport.concurrency = 1 if isinstance(consumer.pool, SoloPool) else concurrency
+    # A full store refuses the binding of a new queue. That must not keep a worker from starting, so the
+    # queue's consumer retries it. Other programs get the error, because they may never consume the queue.
     transport.defers_bindings = True
     try:
         return original(step, consumer)
@@ -67,8 +74,12 @@ def _revoke(original: Callable[..., Any], panel: Any, task_id: Any, *arguments: 
 
 
 def _check_claim_at_start(sender: Any, request: Any, **_: Any) -> None:
-    """Celery assumes that it keeps a message for as long as its connection. A connection error would not make
-    all pools drop their waiting tasks, and would disturb the running ones."""
+    """Makes a prefetched task check its claim before it starts, because another worker may have it by then.
+
+    Celery has no such check: it assumes that a message is its own until the connection fails. Raising a
+    connection error instead would not make all pools drop their waiting tasks, and would disturb the running
+    ones.
+    """
     if not isinstance(request.message.channel, Channel):
         return
     reference, methods = weakref.ref(request), type(request)  # A cycle would keep the message in memory.
@@ -99,7 +110,8 @@ def _may_start(request: Any) -> bool:
 
 
 def _release(semaphore: Any) -> None:
-    """Frees a slot of the pool. That starts the next task, which may be dropped too, so avoid recursion."""
+    """Frees the pool's slot of a dropped task. That starts the next task, which may be dropped too and call
+    this again. Such calls are only counted, and the outermost one loops, so the stack stays small."""
     _pending_releases[semaphore] += 1
     if _pending_releases[semaphore] == 1:
         try:
@@ -111,7 +123,8 @@ def _release(semaphore: Any) -> None:
 
 
 def _survive_malformed_tasks(instance: Any, **_: Any) -> None:
-    """Celery exits at some, such as a task without an ID. Its redelivery would then stop the next worker."""
+    """Celery exits when it receives certain malformed messages, such as a task without an ID. The message
+    would then be redelivered and stop the next worker, so this moves it to the failed jobs instead."""
     consumer = instance.consumer
     create_handler = consumer.create_task_handler
 
