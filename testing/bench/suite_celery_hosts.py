@@ -5,10 +5,12 @@ The workers import this module.
 
 import json
 import os
+import random
 import statistics
 import sys
 import time
 from collections.abc import Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from types import SimpleNamespace
@@ -26,6 +28,8 @@ from suite_web import ROUND_TRIP, ThreeHosts
 NODES = SimpleNamespace()
 # Seconds for which the workers finish a task and become idle, before the next one is sent.
 PAUSE = 0.3
+# The long tasks: their seconds, the processes of each worker, and the share of those that they keep busy.
+TASK_SECONDS, PROCESSES, LOAD = 3.0, 2, 0.6
 
 
 class Host(NamedTuple):
@@ -39,6 +43,12 @@ class Host(NamedTuple):
 def record_start(path: str, _value: str) -> None:
     with Path(path).open("a") as file:
         file.write(f"{time.monotonic()}\n")
+
+
+def record_wait(path: str, sent: float, seconds: float) -> None:
+    with Path(path).open("a") as file:
+        file.write(f"{time.monotonic() - sent}\n")
+    time.sleep(seconds)
 
 
 def application_on(host: Host) -> Any:
@@ -55,6 +65,7 @@ def application_on(host: Host) -> Any:
         url = f"raft://{__name__}.NODES.{host.node_id}"
     app = application(url)
     app.task(name="record_start", shared=False)(record_start)
+    app.task(name="record_wait", shared=False)(record_wait)
     return app
 
 
@@ -63,10 +74,10 @@ def run_worker(host: str, *options: str) -> None:
 
 
 @contextmanager
-def worker(run: Run, host: Host, queue: str, processes: int) -> Iterator[None]:
+def worker(run: Run, host: Host, queue: str, processes: int, *more: str) -> Iterator[None]:
     program = f"import sys, {__name__}; {__name__}.run_worker(*sys.argv[1:])"
     name = f"{queue}-{host.port}-{os.urandom(3).hex()}"
-    options = [json.dumps(host), "-Q", queue, "-c", str(processes), "-n", name]
+    options = [json.dumps(host), "-Q", queue, "-c", str(processes), "-n", name, *more]
     (log := run.directory / f"workers/{name}.log").parent.mkdir(exist_ok=True)
     env = {"PYTHONPATH": os.pathsep.join(sys.path)}
     process = Process([sys.executable, "-c", program, *options], log, env=env)
@@ -107,29 +118,63 @@ def drain_rate(run: Run, producer: Any, host: Host) -> float:
     return (count - 1) / (max(starts) - min(starts))
 
 
+def start_brokers(run: Run, stack: ExitStack) -> dict[str, list[Host]]:
+    """Returns the three hosts of each system. The first has the leader, or Redis."""
+    cluster = stack.enter_context(ThreeHosts(run.directory / OURS)).start()
+    near, _ = stack.enter_context(redis_server(run.directory))
+    far = stack.enter_context(LatencyProxy(near, ROUND_TRIP / 2)).port
+    peers, leader = {it.node_id: it.address for it in cluster}, eventually(cluster.leader, "a leader")
+    followers = [
+        Host(it.port, it.node_id, peers | {it.node_id: f"127.0.0.1:{it.port}"})
+        for it in cluster
+        if it is not leader
+    ]
+    return {
+        # A client with several endpoints would discover the leader's proxy, and use it on the same host.
+        OURS: [Host(leader.port, leader.node_id), *followers],
+        REDIS: [Host(port) for port in (near, far, far)],
+    }
+
+
+def start_programs(run: Run, stack: ExitStack, hosts: Sequence[Host], processes: int) -> list[Any]:
+    """Starts a worker on each host, and returns a producer for each."""
+    producers = [stack.enter_context(application_on(host)) for host in hosts]
+    for host in hosts:
+        stack.enter_context(worker(run, host, "celery", processes))
+    latencies(run, producers)  # This opens the connections.
+    return producers
+
+
+def waits(run: Run, producers: Sequence[Any], path: Path) -> list[float]:
+    """Sends long tasks at random times, which are the same in each call. Returns the milliseconds from each
+    `delay` until its task starts."""
+    path.write_text("")
+    count, choose, due = max(2, run.scaled(120)), random.Random(0), time.monotonic()
+    tasks_per_second = LOAD * PROCESSES * len(producers) / TASK_SECONDS
+    for _ in range(count):
+        due += choose.expovariate(tasks_per_second)
+        time.sleep(max(0, due - time.monotonic()))
+        choose.choice(producers).send_task("record_wait", [str(path), time.monotonic(), TASK_SECONDS])
+    return [1000 * seconds for seconds in wait_for_starts(path, count)]
+
+
+def measure_waits(run: Run) -> None:
+    """Both systems run at the same time, because their tasks only sleep."""
+    with ExitStack() as stack, ThreadPoolExecutor() as pool:
+        running = {
+            system: start_programs(run, stack, hosts, PROCESSES)
+            for system, hosts in start_brokers(run, stack).items()
+        }
+        results = {it: pool.submit(waits, run, running[it], run.directory / f"{it}-waits") for it in running}
+        for system, result in results.items():
+            run.record("median", statistics.median(result.result()), system)
+            run.record("p95", statistics.quantiles(result.result(), n=20, method="inclusive")[-1], system)
+
+
 def measure(run: Run) -> None:
     with ExitStack() as stack:
-        cluster = stack.enter_context(ThreeHosts(run.directory / OURS)).start()
-        near, _ = stack.enter_context(redis_server(run.directory))
-        far = stack.enter_context(LatencyProxy(near, ROUND_TRIP / 2)).port
-        peers, leader = {it.node_id: it.address for it in cluster}, eventually(cluster.leader, "a leader")
-        followers = [
-            Host(it.port, it.node_id, peers | {it.node_id: f"127.0.0.1:{it.port}"})
-            for it in cluster
-            if it is not leader
-        ]
-        hosts = {
-            # A client with several endpoints would discover the leader's proxy, and use it on the same host.
-            OURS: [Host(leader.port, leader.node_id), *followers],
-            REDIS: [Host(port) for port in (near, far, far)],
-        }
-        producers = {
-            system: [stack.enter_context(application_on(it)) for it in hosts[system]] for system in hosts
-        }
-        for system in hosts:
-            for host in hosts[system]:
-                stack.enter_context(worker(run, host, "celery", 1))
-            latencies(run, producers[system])  # This opens the connections.
+        hosts = start_brokers(run, stack)
+        producers = {system: start_programs(run, stack, hosts[system], 1) for system in hosts}
         rounds = [
             [
                 (*latencies(run, producers[it]), drain_rate(run, producers[it][0], hosts[it][1]))
@@ -147,6 +192,12 @@ ROWS = [
     Row("start", "… from `delay` until the task starts", "ms"),
     Row("drain", "… a worker with four processes drains a backlog", "/s"),
 ]
+WAIT_ROWS = [
+    Row("median", "Median wait of Celery tasks of 3 s, with three workers 30 ms apart at 60 % load", "ms"),
+    Row("p95", "… their p95", "ms"),
+]
+CELERY_NEEDS = (*NEEDS, "Celery")
 WORKLOADS = [
-    Workload("celery-hosts", measure, ROWS, 240, paired=True, baseline=REDIS, needs=(*NEEDS, "Celery"))
+    Workload("celery-hosts", measure, ROWS, 240, paired=True, baseline=REDIS, needs=CELERY_NEEDS),
+    Workload("celery-waits", measure_waits, WAIT_ROWS, 140, paired=True, baseline=REDIS, needs=CELERY_NEEDS),
 ]

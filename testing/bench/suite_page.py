@@ -13,6 +13,7 @@ SECTIONS = {
         "queue",
         "celery",
         "celery-hosts",
+        "celery-waits",
         "cache-redis",
         "cache-database",
         "cache-hosts",
