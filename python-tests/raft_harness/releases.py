@@ -35,7 +35,8 @@ def _build(commit: str, *command: str | Path) -> None:
 def _server(commit: str) -> Path:
     binary = _RELEASES / commit / "target/quick/raft-server"
     if not binary.exists():
-        _build(commit, "cargo", "build", "--locked", "--profile=quick", "--target-dir=target")
+        options = "--locked", "--profile=quick", "--target-dir=target", "--package=raft-server"
+        _build(commit, "cargo", "build", *options)
     return binary
 
 
