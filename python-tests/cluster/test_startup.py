@@ -3,11 +3,12 @@
 import json
 import os
 import subprocess
+import tempfile
 from pathlib import Path
 
 import pytest
 from raft_harness import TIMEOUT, Cluster, Http, MakeCluster, Process, Unreachable, eventually, server_binary
-from raft_harness.cli import raft_server
+from raft_harness.cli import raft_server, run
 from raft_harness.ports import free_ports
 
 pytestmark = pytest.mark.full
@@ -53,23 +54,22 @@ def test_a_directory_that_cannot_be_used(tmp_path: Path) -> None:
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="needs root to drop its rights")
-def test_an_unwritable_directory(tmp_path: Path) -> None:
+def test_an_unwritable_directory() -> None:
     """Runs as an unprivileged user, because root can write anywhere."""
-    home = tmp_path / "home"
-    home.mkdir(mode=0o755)
-    for parent in [tmp_path, *tmp_path.parents]:
-        if not parent.stat().st_mode & 0o001:
-            parent.chmod(parent.stat().st_mode | 0o011)
-    if not all(parent.stat().st_mode & 0o001 for parent in server_binary().resolve().parents):
-        pytest.skip("another user could not run the binary where it lies")
-    done = subprocess.run(
-        ["setpriv", "--reuid", "65534", "--clear-groups", server_binary(), *single(free_ports(1)[0])],
-        cwd=home,
-        capture_output=True,
-        text=True,
-        timeout=TIMEOUT,
-        check=False,
-    )
+    as_nobody = ["setpriv", "--reuid", "65534", "--clear-groups"]
+    # Not `tmp_path`, whose parents only their owner may enter.
+    with tempfile.TemporaryDirectory() as home:
+        Path(home).chmod(0o755)
+        if run([*as_nobody, "env", f"--chdir={home}", server_binary(), "--version"]).code != 0:
+            pytest.skip("another user cannot run the server, or enter the directory for temporary files")
+        done = subprocess.run(
+            [*as_nobody, server_binary(), *single(free_ports(1)[0])],
+            cwd=home,
+            capture_output=True,
+            text=True,
+            timeout=TIMEOUT,
+            check=False,
+        )
     assert done.returncode == 2, done.stderr
     assert len(done.stderr.strip().splitlines()) == 1
     assert "raft-data" in done.stderr
