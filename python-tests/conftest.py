@@ -15,6 +15,7 @@ from typing import Any
 
 import pytest
 from raft_harness import LONG_ELECTION_TIMEOUTS, LONG_REQUEST_TIMEOUT, Cluster, MakeCluster
+from raft_harness.process import PYTHON_TESTS
 from raft_harness.seeds import seed
 
 pytest_plugins = ["raft_harness.skip_report", "raft_harness.cli_fixtures"]
@@ -25,6 +26,27 @@ if importlib.util.find_spec("playwright"):  # .ci/python-versions does not insta
 os.environ.setdefault("RAFT_PROFILE", "quick")
 
 _clusters = pytest.StashKey[list[Cluster]]()
+# The default of `-m`, as pyproject.toml spells it.
+_QUICK_TESTS = "not (full or long)"
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_cmdline_main(config: pytest.Config) -> Any:
+    """Sets the defaults that depend on other options."""
+    option = config.option
+    if option.markexpr == _QUICK_TESTS and _names_tests(config):
+        option.markexpr = "not long"
+    # With pytest-xdist, each file runs in one worker, because its tests share a cluster.
+    if getattr(option, "numprocesses", None) and option.dist == "no":
+        option.dist, option.loadscopereorder = "loadfile", False
+    return (yield)
+
+
+def _names_tests(config: pytest.Config) -> bool:
+    """Whether the run asks for particular tests: by keyword, by a path in python-tests, or as failed ones."""
+    paths = [(config.invocation_params.dir / path).resolve() for path in config.args]
+    has_path = any(PYTHON_TESTS in path.parents for path in paths)
+    return has_path or bool(config.option.keyword or config.getoption("lf", False))
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -43,9 +65,9 @@ def pytest_configure(config: pytest.Config) -> None:
         os.environ.setdefault("RAFT_SEED", str(random.randrange(1, 1 << 30)))
 
 
-def pytest_report_header() -> str:
-    """Shows how to reproduce the run's random choices."""
-    return f"RAFT_SEED={seed()}"
+def pytest_report_header(config: pytest.Config) -> str:
+    """Shows how to reproduce the run's random choices, and which markers it selects."""
+    return f"RAFT_SEED={seed()}, -m {config.option.markexpr!r}"
 
 
 def pytest_itemcollected(item: pytest.Item) -> None:

@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 from raft_harness.process import REPOSITORY, build_directory
-from raft_harness.skip_report import not_installed
+from raft_harness.skip_report import not_installed, require_built
 from raft_harness.waiting import TIMEOUT
 
 EXAMPLES = REPOSITORY / "examples/c"
@@ -74,6 +74,7 @@ class InstallPrefix:
 
 def install(directory: Path, *arguments: str, destdir: Path | None = None) -> InstallPrefix:
     """Installs what was built."""
+    require_built(build_directory() / "libraft.so")
     env = {**os.environ, "PROFILE": build_directory().name, "LIBDIR": ""}
     if destdir:
         env["DESTDIR"] = str(destdir)

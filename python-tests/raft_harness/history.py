@@ -10,6 +10,7 @@ from pathlib import Path
 
 from raft_harness.load import Outcome
 from raft_harness.process import build_directory
+from raft_harness.skip_report import require_built
 
 _WORDS = {Outcome.ACKED: "ok", Outcome.REFUSED: "failed", Outcome.UNKNOWN: "unknown"}
 
@@ -78,9 +79,7 @@ class History:
 
 def sim_binary() -> Path:
     """The simulator, which contains the checker: RAFT_SIM_BIN, or the one that `.ci/build` built."""
-    path = Path(os.environ.get("RAFT_SIM_BIN", build_directory() / "raft-sim")).resolve()
-    assert path.exists(), f"{path} is not there: run .ci/build, or set RAFT_SIM_BIN"
-    return path
+    return Path(os.environ.get("RAFT_SIM_BIN") or require_built(build_directory() / "raft-sim")).resolve()
 
 
 def check(path: Path, timeout: float = 300) -> "subprocess.CompletedProcess[str]":

@@ -8,6 +8,7 @@ import shutil
 import signal
 import subprocess
 import sys
+import sysconfig
 import weakref
 from collections.abc import Mapping, Sequence
 from pathlib import Path
@@ -24,8 +25,13 @@ def build_directory() -> Path:
 
 
 def server_binary() -> Path:
-    """The server binary: RAFT_SERVER_BIN, or the one in the build directory."""
-    path = Path(os.environ.get("RAFT_SERVER_BIN", build_directory() / "raft-server")).resolve()
+    """The server: RAFT_SERVER_BIN, or the one in the build directory. If the default profile was not built,
+    it is the command that `pip install` has put beside this Python."""
+    default = build_directory() / "raft-server"
+    installed = Path(sysconfig.get_path("scripts"), "raft-server")
+    if build_directory().name == "quick" and not default.exists() and installed.exists():
+        default = installed
+    path = Path(os.environ.get("RAFT_SERVER_BIN", default)).resolve()
     assert path.exists(), (
         f"{path} is not there: RAFT_PROFILE={build_directory().name} .ci/build, or set RAFT_SERVER_BIN"
     )
