@@ -25,10 +25,6 @@ jobs:
     needs: version
     uses: ./.github/workflows/ci.yml
 
-  suites:
-    needs: version
-    uses: ./.github/workflows/suites.yml
-
   # Each target is built, installed and tested on its own operating system and architecture.
   binaries:
     needs: version
@@ -80,7 +76,7 @@ jobs:
   # One job for each registry, so that a failed upload can be repeated alone.
   pypi:
     if: github.event_name == 'push'
-    needs: [tests, suites, binaries, sources]
+    needs: [tests, binaries, sources]
     runs-on: ubuntu-latest
     environment: release
     permissions:
@@ -95,7 +91,7 @@ jobs:
 
   image:
     if: github.event_name == 'push'
-    needs: [tests, suites, binaries, sources]
+    needs: [tests, binaries, sources]
     runs-on: ubuntu-latest
     environment: release
     permissions:

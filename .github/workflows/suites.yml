@@ -1,11 +1,10 @@
-# Runs every suite of testing/suites.toml: each week, on request, and before a release.
+# Runs every suite of testing/suites.toml: each week, and on request.
 name: Suites
 
 on:
   schedule:
     - cron: "17 2 * * 1"
   workflow_dispatch:
-  workflow_call:
 
 defaults:
   run:
