@@ -28,12 +28,17 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
-# The longest time between two attempts to reload, and until the thread of a closed cache ends, in seconds.
+# The longest that the updating thread blocks, in seconds: between two attempts to reload, or in a wait for
+# changes. The thread therefore ends within this time after its cache is closed.
 _MAX_WAIT = 1.0
 
 
 class _Updater:
-    """Maintains the values. It has no reference to its cache, so that dropping the cache ends the thread."""
+    """Keeps the values of a cache current, in a background thread.
+
+    The thread refers to this object and not to the cache. So a cache that the program no longer uses can be
+    garbage-collected, and its finalizer then ends the thread.
+    """
 
     def __init__(self, store: Store, prefix: str, model: type | None) -> None:
         self.store, self.prefix, self.model = store, prefix, model
@@ -44,11 +49,12 @@ class _Updater:
         self.reset()
 
     def reset(self) -> None:
-        """Sets the state of a process that has no thread yet."""
+        """Marks the thread as not started. A forked child needs this too, because it inherits no threads."""
         self.is_started, self.is_stale = False, True
 
     async def start(self, io: RecipeIo) -> None:
         """Loads the values and starts the thread, once in each process."""
+        # A closed cache that was loaded once (its revision is not -1) keeps serving its last values.
         if self.is_started or (self.is_closed and self.revision >= 0):
             return
         is_stale = False
@@ -57,7 +63,8 @@ class _Updater:
         except OUTAGE_ERRORS:
             if self.revision < 0:
                 raise
-            is_stale = True  # A forked child has the values of its parent.
+            # This is a forked child, which can serve the values of its parent until the outage ends.
+            is_stale = True
         with self.lock.here:
             if not self.is_started:
                 self.is_started, self.is_stale = True, is_stale
@@ -71,7 +78,8 @@ class _Updater:
         items, revision = await list_keys(io, self.prefix, True)
         values = self._convert(items)
         with self.lock.here:
-            # Another thread may have applied later changes. A revision below `before` is of a new cluster.
+            # Discard the listing if another thread has applied later changes meanwhile. A listing can also
+            # be older than `before`, but only if a new cluster has replaced the old one. That one is used.
             if not before <= revision < self.revision:
                 self._update(values, self.values.keys() - values.keys(), revision)
 
@@ -120,12 +128,18 @@ class _Updater:
 
 
 class _Reads(OfProcess):
-    """Slots for the bound methods of the dictionary, so that a read runs no Python code."""
+    """Slots for the bound methods of the dictionary of values.
+
+    `_Cache` uses the slots as its `__getitem__` and `__contains__`, so that `cache[key]` calls the dictionary
+    directly and runs no Python code. Until the first read in a process, they hold functions that start the
+    cache.
+    """
 
     __slots__ = ("_contains", "_get", "_getitem")
 
 
-# By their id, because a mapping is not hashable.
+# All caches of this process, to reset them after a fork. A `WeakSet` cannot hold them, because a mapping is
+# not hashable, so the keys are their ids.
 _caches: weakref.WeakValueDictionary[int, _Cache] = weakref.WeakValueDictionary()
 
 
@@ -188,7 +202,8 @@ class _Cache(_Reads, Mapping[str, M]):
 
     def get(self, key: str, default: Any = None) -> Any:
         """Returns the value of a key, or `default` if it is not set."""
-        # Not a slot itself: a reference to the dictionary's method would not restart the cache after a fork.
+        # Unlike `__getitem__`, this is an ordinary method. A program may keep `cache.get` in a variable, and
+        # if that were the dictionary's method, calling it in a forked child would not restart the cache.
         return self._get(key, default)
 
     def copy(self) -> dict[str, M]:
