@@ -11,16 +11,20 @@ import re
 import signal
 import subprocess
 import sys
+import threading
 import time
-from contextlib import ExitStack
+from contextlib import ExitStack, contextmanager
 from functools import cache
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import pytest
 from raft_harness import TIMEOUT, Cluster, eventually
 from raft_harness.c_toolchain import prefix
 from raft_harness.cli import client_command
 from raft_harness.doc_runner import EXAMPLES
+from raft_harness.lock_traffic import wait_until_only_polled
 from raft_harness.process import PYTHON_TESTS, clean_environment
+from raft_harness.skip_report import require_built
 from raft_py import Election, Lock, RaftClient
 
 # No test waits this long, so none passes because a lease has expired.
@@ -38,6 +42,10 @@ LIBRARIES = [
 ]
 every_interface = pytest.mark.parametrize("interface", [*LIBRARIES, "cli"])
 every_library = pytest.mark.parametrize("interface", LIBRARIES)
+# For scenarios about the requests that a contender sends.
+every_client = pytest.mark.parametrize(
+    "interface", ["python-client", "python-async", "rust-client", "c-client", "c-queue", "cli"]
+)
 
 
 @cache
@@ -46,7 +54,7 @@ def program(language):
         source = PYTHON_TESTS / "data/contender.c"
         return [prefix().compile(source, prefix().directory / "contender", "cc", "-std=c11", "-pthread")]
     if language == "rust":
-        return [EXAMPLES / "contender"]
+        return [require_built(EXAMPLES / "contender")]
     return [sys.executable, PYTHON_TESTS / "data/contender.py"]
 
 
@@ -64,7 +72,7 @@ class Contender(subprocess.Popen):
                 node.port,
                 cluster.peers,
                 name,
-                1000 * ttl,
+                int(1000 * ttl),
                 int(1000 * timeout),
             ]
         self.log = cluster.directory / "contender.log"
@@ -113,8 +121,8 @@ def name(request):
 
 @pytest.fixture
 def contend(interface, servers, name):
-    def start(**options):
-        contender = stack.enter_context(Contender(interface, servers, name, **options))
+    def start(cluster=servers, **options):
+        contender = stack.enter_context(Contender(interface, cluster, name, **options))
         stack.callback(contender.kill)
         return contender
 
@@ -184,6 +192,114 @@ def test_a_removed_waiter_queues_again_and_a_removed_holder_reports_the_loss(
     remove(*queue_of(client, name, 1))
     assert contender.wait(TIMEOUT) == EXIT_LOST
     assert contender.reported_losses() == 1, contender.log.read_text()
+
+
+@every_interface
+@pytest.mark.full
+def test_other_keys_below_the_name_are_not_contenders(contend, client, name):
+    with Lock(client, f"{name}/nested", TTL):
+        client.set(f"{name}/feed", 1, ttl=TTL)
+        client.set(f"{name}/face", 1)
+        client.set(f"{name}/1", 1, ttl=TTL)
+        for suffix in 2 * ["42", "0", "-1", str(2**63)]:
+            client.set(f"{name}/{suffix}", 1)
+        assert Election(client, name).leader() is None
+        contender = contend()
+        contender.wait_until_held()
+        contender.shut_down()
+
+
+@every_interface
+@pytest.mark.parametrize("base", ["d", pytest.param("x", marks=pytest.mark.long)])
+@pytest.mark.full
+def test_an_overwritten_key_holds_the_lock_until_its_lease_ends(contend, client, name, base):
+    with client.lease(TTL) as lease:
+        client.set(f"{name}/{lease.id:{base}}", None, lease=lease)
+        client.set(f"{name}/{lease.id:{base}}", "new")
+        contender = contend(ttl=3)
+        queue_of(client, name, 2)
+        time.sleep(0.2)  # A waiter that ignores the holder needs a moment to show it.
+        assert not contender.token()
+    contender.wait_until_held()
+
+
+@every_interface
+@pytest.mark.full
+def test_an_overwritten_waiter_queues_again_and_deletes_its_former_key(contend, client, name):
+    """The former key has no lease, so it would block etcd's clients for ever."""
+    with Lock(client, name, TTL):
+        contender = contend(ttl=3)
+        _, queued = queue_of(client, name, 2)
+        client.set(queued.key, "new")
+        eventually(lambda: client.get(queued.key) is None, "its former key is deleted")
+    assert contender.wait_until_held() > queued.created
+
+
+@every_client
+@pytest.mark.parametrize("ahead", [1, 2], ids=["next", "third"])
+@pytest.mark.full
+def test_an_idle_waiter_does_not_list_the_queue_again(contend, make_cluster, name, ahead):
+    cluster = make_cluster(1).start()
+    with RaftClient([cluster[0].address], timeout=TIMEOUT) as client, ExitStack() as leases:
+        for _ in range(ahead):  # Unlike a lock's holder, these keys cause no reads.
+            lease = leases.enter_context(client.lease(TTL))
+            client.set(f"{name}/{lease.id}", None, lease=lease)
+        contender = contend(cluster, ttl=2)
+        wait_until_only_polled(cluster[0])
+        assert not contender.token()
+    contender.wait_until_held()
+
+
+class NotFound(BaseHTTPRequestHandler):
+    """Responds as some reverse proxies do while they have no node."""
+
+    def do_GET(self):
+        self.server.paths.append(self.path)
+        self.send_error(404)
+
+    def do_POST(self):
+        self.do_GET()
+
+    def log_message(self, *_):
+        """Prints nothing."""
+
+
+@contextmanager
+def proxy_without_nodes(port):
+    """Yields the paths that were requested."""
+    with ThreadingHTTPServer(("127.0.0.1", port), NotFound) as server:
+        server.paths = []
+        threading.Thread(target=server.serve_forever, args=[0.05]).start()
+        try:
+            yield server.paths
+        finally:
+            server.shutdown()
+
+
+@every_client
+@pytest.mark.full
+def test_a_waiter_keeps_its_position_while_a_proxy_has_no_node(contend, make_cluster, name):
+    cluster = make_cluster(1).start()
+    with RaftClient([cluster[0].address], timeout=TIMEOUT) as client:
+        with Lock(client, name, TTL):
+            contender = contend(cluster, ttl=3)
+            _, queued = queue_of(client, name, 2)
+            cluster[0].kill()
+            with proxy_without_nodes(cluster[0].port) as paths:
+                eventually(
+                    lambda: sum("/api/keys" in path for path in paths) > 2 or contender.poll() is not None,
+                    "it retries",
+                )
+            cluster[0].start().wait_healthy()
+        assert contender.wait_until_held() == queued.created
+
+
+@every_library
+@pytest.mark.full
+def test_a_ttl_that_is_too_short_ends_the_wait(contend, client, name):
+    with Lock(client, name, TTL):
+        contender = contend(ttl=0.001)
+        assert contender.wait(TIMEOUT) == EXIT_LOST, contender.log.read_text()
 
 
 @every_interface

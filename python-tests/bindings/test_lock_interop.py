@@ -251,33 +251,6 @@ def test_waiters_keep_their_position_when_their_node_crashes(cluster):
         assert {name: waiter.result(TIMEOUT) for name, waiter in waiters.items()} == tokens
 
 
-@pytest.mark.parametrize("hold", [python, cli])
-@pytest.mark.full
-def test_other_keys_below_the_name_are_not_contenders(hold):
-    with solo() as node, Lock(node, "job/nested", TTL):
-        node.set("job/feed", 1, ttl=TTL)
-        node.set("job/face", 1)
-        node.set("job/1", 1, ttl=TTL)
-        for suffix in 2 * ["42", "0", "-1", str(2**63)]:
-            node.set(f"job/{suffix}", 1)
-        assert Election(node, "job").leader() is None
-        assert len(contend(partial(hold, elect=False), node, "job")) == 9
-
-
-@pytest.mark.parametrize("hold", [python, cli])
-@pytest.mark.parametrize("base", ["d", "x"])
-@pytest.mark.full
-def test_an_overwritten_key_holds_the_lock_until_its_lease_ends(hold, base, monkeypatch):
-    monkeypatch.setitem(globals(), "TTL", 3)
-    with solo() as node, ThreadPoolExecutor() as pool:
-        with node.lease(300) as lease:
-            node.set(f"job/{lease.id:{base}}", None, lease=lease)
-            node.set(f"job/{lease.id:{base}}", "new")
-            waiter = pool.submit(contend, partial(hold, elect=False), node, "job")
-            assert_waits(waiter, node, "job")
-        assert len(waiter.result(TIMEOUT)) == 2
-
-
 @pytest.mark.full
 def test_an_overwritten_key_fails_the_guard_and_is_deleted_on_release():
     with solo() as node:

@@ -6,8 +6,20 @@ import os
 import queue
 import sys
 import threading
+from collections.abc import Iterator
+from contextlib import contextmanager
 
-from raft_py import AsyncElection, AsyncRaftClient, Election, RaftClient, RaftNode
+from raft_py import (
+    AsyncElection,
+    AsyncRaftClient,
+    CallInterruptedError,
+    Election,
+    LeaseNotFoundError,
+    NotRunningError,
+    RaftClient,
+    RaftError,
+    RaftNode,
+)
 
 mode, port, peers, name, ttl_ms, timeout_ms = sys.argv[1:]
 ttl, timeout = int(ttl_ms) / 1000, int(timeout_ms) / 1000 or None
@@ -22,7 +34,22 @@ def report(election: Election | AsyncElection, is_elected: bool) -> None:
         exit_codes.put(4)
 
 
+@contextmanager
+def exit_on_error() -> Iterator[None]:
+    try:
+        yield
+    except (CallInterruptedError, NotRunningError):
+        pass  # The program is shutting down.
+    except RaftError as error:
+        print(repr(error), flush=True)
+        exit_codes.put(3 if isinstance(error, LeaseNotFoundError) else 1)
+
+
 def run_blocking() -> int:
+    def campaign() -> None:
+        with exit_on_error():
+            report(election, election.campaign("v", timeout))
+
     if mode == "node":
         store = RaftNode("node_2", int(port), peers=dict(peer.split("=") for peer in peers.split(",")))
     else:
@@ -31,7 +58,7 @@ def run_blocking() -> int:
         if timeout:
             store.get(name, timeout=60)
         election = Election(store, name, ttl, on_lost=lambda: exit_codes.put(3))
-        threading.Thread(target=lambda: report(election, election.campaign("v", timeout))).start()
+        threading.Thread(target=campaign).start()
         code = exit_codes.get()
         if mode != "node":
             election.resign()
@@ -40,7 +67,8 @@ def run_blocking() -> int:
 
 async def run_async() -> int:
     async def campaign() -> None:
-        report(election, await election.campaign("v", timeout))
+        with exit_on_error():
+            report(election, await election.campaign("v", timeout))
 
     async with AsyncRaftClient(endpoints) as client:
         election = AsyncElection(client, name, ttl, on_lost=lambda: exit_codes.put(3))

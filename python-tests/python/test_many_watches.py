@@ -8,7 +8,6 @@ from contextlib import ExitStack
 
 import pytest
 from raft_harness import TIMEOUT, Cluster, MakeCluster, eventually
-from raft_harness.cli_fixtures import Cli
 from raft_harness.cluster import JoiningNode
 from raft_harness.ports import free_ports
 from raft_harness.procfs import open_descriptors
@@ -111,26 +110,6 @@ def test_lock_waiters_share_connections(shared_cluster: Cluster) -> None:
         holder = Lock(other, "queue", ttl=300)
         assert holder.acquire()
         asyncio.run(main(holder))
-
-
-@pytest.mark.full
-def test_an_idle_waiter_does_not_read_the_whole_queue_again(make_cluster: MakeCluster) -> None:
-    node = make_cluster(1).start()[0]
-
-    def requests(route: str) -> float:
-        metrics = node.metrics().items()
-        return sum(count for name, count in metrics if "http_requests_total" in name and route in name)
-
-    # Unlike a lock's holder, this key causes no requests.
-    lease = Cli(node).json("lease", "grant", "1h")["lease"]
-    Cli(node).ok("set", f"job/{lease}", "holder", "--lease", str(lease))
-    with subprocess.Popen([*Cli(node).command, "lock", "job", "--ttl=2"]) as waiter:
-        try:
-            eventually(
-                lambda: requests("/api/raw") >= 4 * requests("/api/keys") > 0, "it reads only two keys"
-            )
-        finally:
-            waiter.kill()
 
 
 @pytest.mark.full

@@ -86,7 +86,8 @@ class Lock(_BlockingTurn):
                 expired, and the cluster is unavailable.
             OutcomeUnknownError: the same, during a write. This object does not have the lock. This is a
                 RaftTimeoutError, too.
-            LeaseNotFoundError: the timeout expired, and the lease was lost during the wait.
+            LeaseNotFoundError: the timeout expired, and the lease was lost during the wait. Or `ttl` is
+                shorter than it takes to join the queue.
             CallInterruptedError: another thread has called `release`.
         """
         return self._wait(self._lock_value(), wait_timeout(blocking, timeout))
@@ -146,12 +147,14 @@ _Permit = TypeVar("_Permit", Lock, AsyncLock)
 
 
 class _Semaphore(_Named, Generic[_Permit]):
-    """Each permit is a lock that admits several holders."""
+    """The base of both semaphores. Each acquisition creates its own lock object, called a permit. All permits
+    join the same wait queue, in which the first `permits` contenders are holders."""
 
     def __init__(self, permits: int, new_lock: Callable[[], _Permit]) -> None:
         self._name, self._permits = new_lock().name, checked_count("permits", permits)
         self._new_lock: Callable[[], _Permit] = new_lock
-        # The process and the thread or task of each permit. Dictionary operations are atomic.
+        # The acquired permits, each with the process ID and the thread or task that acquired it. Threads
+        # share this without a mutex, because each dictionary operation is atomic.
         self._held: dict[_Permit, tuple[int, object]] = {}
 
     def _new_permit(self) -> _Permit:
@@ -164,7 +167,8 @@ class _Semaphore(_Named, Generic[_Permit]):
         return permit
 
     def _take_permit(self) -> _Permit | None:
-        """Removes the caller's latest permit, or else the oldest of this process."""
+        """Removes and returns the permit to release: the caller's latest, or else the oldest of this process.
+        A forked child must not release the permits that it has inherited."""
         pid = os.getpid()
         held: dict[_Permit, tuple[int, object]] = self._held.copy()
         candidates: list[_Permit] = [it for it in reversed(held) if held[it] == (pid, current_owner())]
@@ -338,7 +342,7 @@ class AsyncElection(_AsyncTurn):
         waits: set[asyncio.Future[Any]] = {working}
         if waiter is not None and waiter.lease is not None and waiter.lease.native is not None:
             ended = asyncio.ensure_future(waiter.lease.wait_until_ended(AsyncIo(self._client)))
-            # Retrieve the exception, so that asyncio does not log a closed client.
+            # The task fails if the client is closed. asyncio would log that unless somebody retrieves it.
             ended.add_done_callback(lambda done: done.cancelled() or done.exception())
             waits.add(ended)
         try:

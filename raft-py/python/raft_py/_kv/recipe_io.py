@@ -7,7 +7,7 @@ import contextlib
 import inspect
 import math
 import time
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from contextvars import Context, copy_context
 from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, TypeVar
@@ -29,6 +29,8 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 Undo = Callable[[], Request[Any]]
 """Returns the request that reverts another one."""
+Poll = Callable[[], Awaitable[float]]
+"""Called when a wait for changes times out. Returns for how many more seconds to wait, or 0 to end it."""
 # Seconds that an interrupted call waits for its lease to be revoked.
 REVOKE_TIMEOUT = 2.0
 # A recipe with less time left still makes one attempt of this length, enough to find a new leader. A wait may
@@ -88,8 +90,9 @@ class RecipeIo(Protocol):
     async def take(self, request: Request[T], undo: Undo, max_timeout: float = math.inf, /) -> T:
         """Sends a destructive read. If the caller is cancelled meanwhile, sends `undo`."""
 
-    async def changes(self, condition: WatchCondition, seconds: float) -> list[Change]:
-        """Waits for a revision that meets the condition, and returns its changes, or none on timeout."""
+    async def changes(self, condition: WatchCondition, seconds: float, poll: Poll | None) -> list[Change]:
+        """Waits for a revision that meets the condition, and returns its changes, or none on timeout.
+        `poll` can extend the timeout, and the watch then stays open."""
 
     async def call(self, name: str, argument: object, max_timeout: float) -> Any:
         """Calls the native `grant` or `revoke`, with the timeout of `send`."""
@@ -149,7 +152,7 @@ class BlockingIo:
         ):
             time.sleep(min(left, RETRY_DELAY))
 
-    async def changes(self, condition: WatchCondition, seconds: float) -> list[Change]:
+    async def changes(self, condition: WatchCondition, seconds: float, poll: Poll | None) -> list[Change]:
         """Waits for changes."""
         deadline, needed = Deadline(seconds), condition.needed
         what = path(condition.prefix, condition.key, condition.since, False)
@@ -159,6 +162,8 @@ class BlockingIo:
             needed -= condition.matches(changes := watch._take_revision(watch.next(left)))
             if needed <= 0:
                 return changes
+            if poll is not None and not deadline.left():
+                deadline = Deadline(await poll())
         return []
 
     async def call(self, name: str, argument: object, max_timeout: float) -> Any:
@@ -245,7 +250,7 @@ class AsyncIo:
         """Waits."""
         await asyncio.sleep(seconds)
 
-    async def changes(self, condition: WatchCondition, seconds: float) -> list[Change]:
+    async def changes(self, condition: WatchCondition, seconds: float, poll: Poll | None) -> list[Change]:
         """Waits for changes."""
         deadline, needed = Deadline(seconds), condition.needed
         what = path(condition.prefix, condition.key, condition.since, False)
@@ -255,6 +260,8 @@ class AsyncIo:
                 needed -= condition.matches(changes := watch._take_revision(await watch.next(left)))
                 if needed <= 0:
                     return changes
+                if poll is not None and not deadline.left():
+                    deadline = Deadline(await poll())
         return []
 
     async def end(self, lease: ManagedLease, limit: float = math.inf) -> None:

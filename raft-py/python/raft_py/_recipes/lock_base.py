@@ -39,6 +39,9 @@ T = TypeVar("T")
 _BACKOFF_RANGE = 0.1, 10.0
 # Seconds until a thread that waits for another one notices that the client was closed.
 _CLOSE_CHECK_INTERVAL = 0.5
+# A wait fails after this many leases in a row have run out while it joined the queue, and have then expired.
+# The TTL is then shorter than two writes take, so all further attempts would end in the same way.
+_MAX_SHORT_LEASES = 3
 _NOT_REENTRANT = "It is not reentrant. Do not use `with` after acquire(): call release() at the end"
 _NOT_SHAREABLE = "Other threads and tasks need an object of their own"
 
@@ -307,8 +310,9 @@ class _Turn(OfProcess):
         return waiter.token != 0
 
     async def _wait_in_queue(self, waiter: _Waiter, io: RecipeIo, value: Any, deadline: Deadline) -> int:
-        """Waits for the lock and returns the fencing token. Rejoins the queue if the lease expires in an
-        outage."""
+        """Waits for the lock. Returns the fencing token, or 0 on timeout. Joins the queue again if the
+        waiter's key is deleted, or its lease expires in an outage."""
+        prefix, short_leases = f"{self._name}/", 0
         while True:
             await recipe_algorithms.retry_during_outage(
                 io, deadline, lambda: self._revoke_retired_leases(io, deadline)
@@ -316,13 +320,20 @@ class _Turn(OfProcess):
             waiter.lease = lease = ManagedLease(self._ttl, self._on_lost)
             lease.description = f"the {self._kind} {self._name}"
             lease.loss = LockLossWarning(lease.description, is_handled=self._on_lost is not None)
+            short_leases += 1
             try:
-                return await recipe_algorithms.acquire(
-                    io, lease, f"{self._name}/", value, deadline, self._permits
-                )
-            except LeaseNotFoundError:
+                joined = await recipe_algorithms.enqueue(io, lease, prefix, value, deadline)
+                if not lease.is_lost:
+                    short_leases = 0
+                return await recipe_algorithms.acquire(io, lease, prefix, joined, deadline, self._permits)
+            except LeaseNotFoundError as error:
                 if deadline.left() <= 0 or not self._is_wanted(waiter):
                     raise
+                if short_leases == _MAX_SHORT_LEASES:
+                    raise LeaseNotFoundError(
+                        f"the lease of {self._ttl} seconds ended before {lease.description} was acquired: "
+                        "use a longer ttl"
+                    ) from error
                 self._retire(lease)
 
     async def _revoke_current_lease(self, io: RecipeIo) -> None:
