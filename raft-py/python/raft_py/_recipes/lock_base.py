@@ -1,4 +1,11 @@
-"""The base classes of `Lock` and `Election`: mutual exclusion with a lease and a fencing token."""
+"""The base classes of `Lock` and `Election`: mutual exclusion with a lease and a fencing token.
+
+Waiting has two stages. Threads or tasks that share one lock object first wait for each other, in its local
+queue. One at a time, they then join the lock's queue in the cluster (`recipe_algorithms.py`).
+
+A thread can lose the lock without noticing, and another thread can then acquire the same object. The first
+one is a "former holder". It must neither get its successor's `guard`, nor release its successor's lock.
+"""
 
 from __future__ import annotations
 
@@ -66,15 +73,19 @@ class _Waiter:
     def __init__(self, releases: int | None, owner: object, wake: Callable[[], object]) -> None:
         # The calling thread or task, and how to tell it that the object may be free.
         self.owner, self.wake = owner, wake
-        # The release count when `run` began, if this attempt belongs to `run`.
+        # For an attempt of `Election.run`: the object's release count when `run` began. A later `resign`
+        # raises that count, and so cancels this attempt even if it came between two campaigns.
         self.releases = releases
         self.lease: ManagedLease | None = None
         self.process = _native.Process()
         # The fencing token, or 0 while waiting.
         self.token = 0
+        # Whether a `with` block has made this acquisition.
         self.is_in_block = False
-        # Whether the program has seen that it is lost, and whether a `with` block has begun to compete.
-        self.is_loss_known = self.has_contender = False
+        # Whether `is_held` or `is_leader` has told the program that the lock is lost.
+        self.is_loss_known = False
+        # Whether another `with` block has begun to wait for the object since this attempt began.
+        self.has_contender = False
 
     def is_holder(self) -> bool:
         """Whether the lock is certainly held at this moment."""
@@ -119,11 +130,12 @@ class _Turn(OfProcess):
         self._local_queue: list[_Waiter] = []
         # Whether threads or tasks have ever competed for this object.
         self._is_shared = False
-        # The lost acquisition of each thread or task that another has replaced. It keeps seeing that one.
+        # The lost acquisition of each former holder. In that thread or task, `token`, `guard` and `is_held`
+        # keep referring to it.
         self._former_holders: weakref.WeakKeyDictionary[object, _Waiter] = weakref.WeakKeyDictionary()
         # Leases of earlier attempts. The cluster may still have them, each with a key in the wait queue.
         self._retired_leases: list[ManagedLease] = []
-        # The number of explicit releases.
+        # How often the program has called `release` or `resign`.
         self._releases = 0
 
     @property
@@ -152,7 +164,9 @@ class _Turn(OfProcess):
         return json.loads(_native.holder_json(min(self._permits, sys.maxsize)))
 
     def _callers_waiter(self) -> _Waiter | None:
-        # In this order, because a takeover records the former holder before it refills the slot.
+        """Returns the current attempt, or for a former holder the one that it has lost."""
+        # Read the slot first. A thread that takes over records the former holder before it refills the slot,
+        # so a former holder that finds its successor here also finds its own record.
         current = self._current.get()
         return self._former_holders.get(self._caller(), current) if self._former_holders else current
 
@@ -173,12 +187,16 @@ class _Turn(OfProcess):
         return not waiter.is_loss_known
 
     def _fence(self, lost: _Waiter) -> None:
-        """Hides the next acquisition from the owner of a lost one, unless it may be on that owner's behalf: a
-        program that knows of the loss can recover in any thread."""
+        """Makes the owner of a lost acquisition a former holder, before another thread or task takes over.
+
+        A program that knows of the loss may call `acquire` in any thread to recover, for example in
+        `on_lost`. The owner is then meant to hold the lock again, so it does not become a former holder.
+        """
         may_be_recovery = (lost.is_loss_known or self._on_lost is not None) and not lost.has_contender
         if self._is_shareable and not may_be_recovery and lost.owner is not None:
             self._former_holders[lost.owner] = lost
-            lost.owner = None  # The entry must not keep its key alive.
+            # The dictionary refers to the owner weakly, so its value must not keep the owner alive.
+            lost.owner = None
 
     def _release_former_holder(self) -> bool:
         """Returns whether the caller was a former holder, whose release must not affect its successor."""
@@ -188,19 +206,23 @@ class _Turn(OfProcess):
             return True
         current = self._current.get()
         if current is None or current.owner is not self._caller():
-            # The program releases in any thread, as in a pool. Ignoring a later release would leak the lock.
+            # The caller is not the thread that acquired the lock, so this program releases in any thread, as
+            # a pool does. A former holder's release may then be meant for the current acquisition, and
+            # ignoring it would leave the lock held for ever.
             self._former_holders.clear()
         return False
 
     def _claim(self, waiter: _Waiter) -> bool:
-        """Registers an attempt of the local queue. Returns False if it has to wait for another one."""
+        """Makes an attempt of the local queue the current one. Returns False if it has to wait for another
+        thread or task."""
         is_first = self._first_in_queue() is waiter
         other = self._current.get()
         if other is not None:
             is_own, is_inherited = other.owner is waiter.owner, not other.process.is_here()
             is_lost = other.token != 0 and not other.is_holder()
-            # The owner of a lost lock must release it first, or it would use its successor's `guard`. But a
-            # program that does not share the object may reacquire it anywhere, for example in `on_lost`.
+            # An attempt that a forked child has inherited can always be replaced. If threads share the
+            # object, the others wait until the owner of a lost lock has released it, or the owner would use
+            # its successor's `guard`. Otherwise any thread may acquire it again, for example in `on_lost`.
             is_replaceable = is_inherited or (is_lost and not self._is_shared)
             if (is_first and is_replaceable) or (is_own and is_lost and not is_inherited):
                 if not (is_own or is_inherited):
@@ -230,6 +252,7 @@ class _Turn(OfProcess):
             own.is_in_block = True
 
     def _first_in_queue(self) -> _Waiter | None:
+        """Skips the attempts that a forked child has inherited: their threads do not exist there."""
         here = [waiter for waiter in self._local_queue.copy() if waiter.process.is_here()]
         return here[0] if here else None
 
@@ -264,11 +287,13 @@ class _Turn(OfProcess):
         return CallInterruptedError(f"the lock was released while this call waited for it: {self._name}")
 
     def _leave(self) -> None:
+        """Frees the object for the next thread or task, without a request to the cluster."""
         if (waiter := self._current.take()) is not None:
             self._retire(waiter.lease)
         self._wake_next()
 
     def _retire(self, lease: ManagedLease | None) -> None:
+        """Remembers a granted lease, so that the next attempt revokes it if the cluster still has it."""
         if lease is not None and lease.native:
             self._retired_leases.append(lease)
 
@@ -301,7 +326,8 @@ class _Turn(OfProcess):
             raise self._interrupted() from None
         finally:
             if not waiter.token:
-                # After a release, the releasing thread revokes the lease, which can take a moment.
+                # If another thread has released this attempt and stopped its lease, that thread also revokes
+                # the lease. This call need not wait for that.
                 is_ended = not self._is_wanted(waiter) and (waiter.lease is None or waiter.lease.has_expired)
                 if self._current.get() is waiter:
                     self._leave()
@@ -343,7 +369,8 @@ class _Turn(OfProcess):
             if lease is not None:
                 await io.end(lease)
         finally:
-            # Not earlier: if the next attempt revoked the lease first, this one would report it as lost.
+            # The next attempt revokes retired leases. If it could do so before the release above, that
+            # release would find the lease gone, and report the lock as lost.
             self._retire(lease)
             self._wake_next()
 
@@ -356,6 +383,7 @@ class _Turn(OfProcess):
             began: when the function began.
             pause: the previous backoff.
         """
+        # QueueEmptyError is a kind of timeout, but does not indicate an outage.
         is_outage = isinstance(error, (LeaseNotFoundError, *OUTAGE_ERRORS))
         if not is_outage or isinstance(error, QueueEmptyError) or self._releases != releases:
             raise error
@@ -465,7 +493,8 @@ class _AsyncTurn(_Turn):
         try:
             return await self._unless_released(self._acquire(waiter, io, value, deadline))
         except asyncio.CancelledError:
-            if self._current.get() is waiter:  # it had not begun, or has just succeeded
+            # `_acquire` cleans up after a cancellation, unless it had not begun yet, or had just succeeded.
+            if self._current.get() is waiter:
                 await self._relinquish()
             raise
 
