@@ -13,7 +13,9 @@ def _rows(page: str) -> list[tuple[str, str]]:
 
 def test_the_steps_to_add_an_operation_match_the_code() -> None:
     steps = _rows("CONTRIBUTING.md")
-    assert 5 < len(steps) <= 9, "an operation touches at most nine files"
+    in_node = [file for file, _ in steps if file.startswith(("raft-core/", "raft-node/src/server/", "docs/"))]
+    assert 5 < len(in_node) <= 9, "an operation of the HTTP API touches at most nine files"
+    assert {"raft-client", "raft-py", "raft-ffi", "raft-server"} <= {file.split("/")[0] for file, _ in steps}
     for file, wanted in steps:
         assert wanted in (REPOSITORY / file).read_text(), f"{file} has no {wanted}"
 
