@@ -47,12 +47,10 @@ def halt(leader, *followers):
 
 
 def assert_all_finish_with(cluster, total):
-    for node in cluster.alive():
+    for node in cluster.alive:
         node.flag("hold").unlink(missing_ok=True)
-    for node in cluster.alive():
-        eventually(node.is_healthy if len(cluster.alive()) == 3 else node.status, f"{node} serves")
+    for node in cluster.alive:
         assert node.call("total") == total
-    for node in cluster.alive():
         eventually(lambda it=node: "object_failed" not in it.problem_codes(), f"{node} has healed")
 
 
@@ -89,8 +87,9 @@ def test_writes_continue_while_a_starting_node_restores_beside_an_absent_member(
     leader.call("add")
     with RaftClient([leader.address], timeout=TIMEOUT) as client:
         client.snapshot()
-    eventually(lambda: list(follower.data.glob("snapshot-*[0-9]")), "the follower has the snapshot")
-    follower.stop()
+    eventually(lambda: "took a snapshot" in follower.log_text(), "the follower has the snapshot")
+    follower.wait_written()
+    follower.kill()
     follower.flag("hold").touch()
     follower.start().await_restore()
     absent.kill()

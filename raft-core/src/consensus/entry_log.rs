@@ -364,9 +364,9 @@ impl EntryLog {
             let Some(entry) = self.chunks.get_mut(chunk).and_then(|chunk| chunk.get_mut(position)) else {
                 break;
             };
-            let cost = memory_cost(entry);
+            freed += entry.cost();
+            (self.cold, self.resident_bytes) = (index, self.resident_bytes - memory_cost(entry));
             entry.payload = Payload::Noop;
-            (self.cold, self.resident_bytes, freed) = (index, self.resident_bytes - cost, freed + cost);
         }
         self.free_chunks();
     }

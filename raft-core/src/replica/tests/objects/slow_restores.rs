@@ -4,7 +4,9 @@ use super::server::PauseSwitch;
 use super::*;
 use crate::checksum::checksum;
 use crate::extension::{Extension, HealingMessage};
+use crate::log::Record;
 use crate::message::{InstallSnapshot, SnapshotChunk};
+use crate::rollback_detection::Run;
 use crate::types::ClusterId;
 
 const OBJECTS: [&str; 2] = ["hits", "users"];
@@ -89,8 +91,8 @@ impl Follower {
             self.server.happens(Event::Tick);
         }
         for pre_vote in [true, false] {
-            let vote = VoteReply { term: Term(2), pre_vote, refusal: None };
-            self.server.happens(received("n3", Message::VoteReply(vote)));
+            let vote = Message::VoteReply(VoteReply { term: Term(2), pre_vote, refusal: None });
+            self.server.happens(received("n3", vote.backed_by(Run { id: 7, ..Run::default() })));
         }
         assert!(self.server.replica.consensus().leads());
     }
@@ -183,13 +185,14 @@ fn a_starting_server_accepts_entries_and_sleeps_while_its_object_restores() {
     let brake = PauseSwitch::default();
     brake.set(true);
     let parts = with(OBJECTS.map(|name| object(name, 1, |it| it.restore_brake = brake.clone())));
-    let stored = RecoveredState {
+    let mut stored = RecoveredState {
         log: EntryLog::after(snapshot, Vec::new()),
         snapshots: [snapshot].into(),
         commit_hint: snapshot.index,
         hard_state: HardState { term: Term(1), voted_for: None },
         ..stored(&MEMBERS)
     };
+    let _ = stored.writer.append(&[Record::Snapshot { index: snapshot.index, term: snapshot.term }]);
     let mut server = Server::start(&MEMBERS, stored, parts, Level::LATEST);
     server.own_snapshot = file;
     server.connect("n2", Level::LATEST);
