@@ -47,7 +47,7 @@ def _no_timers(monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.fixture
 def _contended(monkeypatch: pytest.MonkeyPatch) -> None:
     """Consumers join the wait queue at once, as if others had taken a job first."""
-    monkeypatch.setattr(queue_waiting.Waiter, "_has_seen_job", True)
+    monkeypatch.setattr(queue_waiting.Waiter, "_joins_when_idle", True)
 
 
 @pytest.fixture
@@ -185,7 +185,7 @@ def test_hung_waiters_hold_up_no_job(node: RaftNode, fault: str, monkeypatch: py
     program = f"""
         import asyncio
         raft_py._recipes.queue_waiting._WAITER_TTL = {HOUR}
-        raft_py._recipes.queue_waiting.Waiter._has_seen_job = True
+        raft_py._recipes.queue_waiting.Waiter._joins_when_idle = True
         async def main():
             signal.signal(signal.SIGUSR1, lambda *_: (print("blocked"), time.sleep({HOUR})))
             queue = AsyncQueue(AsyncRaftClient(["{node.address}"]), "jobs")
