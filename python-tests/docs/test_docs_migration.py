@@ -1,5 +1,6 @@
 """Pastes the settings of docs/migration/redis.md into projects that were configured for Redis."""
 
+import inspect
 import re
 import subprocess
 import sys
@@ -11,6 +12,7 @@ from raft_harness.doc_runner import FILE, blocks
 from raft_harness.ports import free_ports
 from raft_harness.process import REPOSITORY
 from raft_harness.web_servers import kill_group
+from raft_py.django_settings import replace_redis
 
 PAGE = REPOSITORY / "docs/migration/redis.md"
 FILES = {
@@ -20,8 +22,10 @@ FILES = {
     if (name := FILE.match(block.text)) and name[1] in ("state.py", "raft_settings.py", "raft_wsgi.py")
 }
 REDIS_SETTINGS = """
-REDIS = "redis://redis:6379/0"
-CELERY_BROKER_URL = CELERY_RESULT_BACKEND = REDIS
+REDIS = "redis://:hunter2@127.0.0.1:1"
+CELERY_BROKER_URL = CELERY_RESULT_BACKEND = f"{REDIS}/0"
+CELERY_BROKER_PASSWORD = "hunter2"
+CELERY_BROKER_TRANSPORT_OPTIONS = {"sentinel_kwargs": {"password": "hunter2"}}
 CACHES = {
     "default": {"BACKEND": "django_redis.cache.RedisCache", "LOCATION": REDIS, "OPTIONS": {"PASSWORD": ""}},
     "pages": {"BACKEND": "django.core.cache.backends.redis.RedisCache", "LOCATION": REDIS, "TIMEOUT": None},
@@ -101,8 +105,9 @@ for name in ("default", "pages", "avatars"):
 SessionMiddleware(print).SessionStore().create()
 add.delay(1, 2)
 assert app.conf.result_backend == "raft://state.node"
-assert {key.split("/")[0] for key in state.node.keys()} == {"cache", "celery", "channels", "django-cache"}
-assert {key.split("/")[1] for key in state.node.keys("cache/")} == {"default", "pages"}
+assert state.node.keys() == state.node.keys("mysite/")
+assert {key.split("/")[1] for key in state.node.keys()} == {"cache", "celery", "channels", "sessions"}
+assert {key.split("/")[2] for key in state.node.keys("mysite/cache/")} == {"default", "pages"}
 assert caches["pages"].default_timeout is None
 """
 
@@ -114,8 +119,7 @@ def test_two_modules_move_a_packaged_application(project: Project) -> None:
 def test_local_settings_move_a_package_that_reads_a_setting_during_its_import(project: Project) -> None:
     project.append("mysite/__init__.py", "from django.conf import settings\nsettings.CELERY_BROKER_URL\n")
     project.append("mysite/settings.py", "from .local_settings import *\n")
-    imports, _, rest = FILES["raft_settings.py"].partition("\n\n")
-    project.append("mysite/local_settings.py", f"{imports}\nTIME_ZONE = 'Europe/Oslo'\n{rest}")
+    project.append("mysite/local_settings.py", f"TIME_ZONE = 'Europe/Oslo'\n{FILES['raft_settings.py']}")
     project.env["DJANGO_SETTINGS_MODULE"] = "mysite.settings"
     project.python("-c", USE_EVERYTHING)
     project.python("-c", "import mysite.settings as it; assert it.TIME_ZONE == 'Europe/Oslo'")
@@ -132,6 +136,43 @@ def test_settings_that_did_not_name_redis_stay(project: Project, engine: str) ->
     }
     project.append("mysite/settings.py", f"globals().update({kept})")
     project.python("-c", f"import raft_settings; assert {kept}.items() <= vars(raft_settings).items()")
+
+
+TWO_APPLICATIONS = """
+import os, subprocess, sys, raft_wsgi, state
+from django.core.cache import cache
+from mysite.celery import add, app
+
+# The worker gets Redis's URL from its environment, as from a Compose file that nobody has edited.
+env = {**os.environ, "CELERY_BROKER_URL": "redis://:hunter2@127.0.0.1:1/0"}
+env["CELERY_RESULT_BACKEND"] = env["CELERY_BROKER_URL"]
+other = "from mysite.celery import add; from django.core.cache import cache; add.delay(3, 4); cache.set(1, 1)"
+subprocess.run([sys.executable, "-c", other], env={**env, "DJANGO_SETTINGS_MODULE": "other"}, check=True)
+arguments = [sys.executable, "-m", "celery", "--app", "mysite", "worker", "--pool", "solo"]
+worker = subprocess.Popen(arguments, env=env, stdout=open("log", "w"), stderr=subprocess.STDOUT)
+try:
+    assert add.delay(1, 2).get(timeout=120) == 3
+    (stats,) = app.control.inspect(timeout=120, limit=1).stats().values()
+finally:
+    worker.terminate()
+    worker.wait()
+assert stats["total"] == {"mysite.celery.add": 1}
+assert cache.get(1) is None and state.node.keys("other/cache/")
+log = open("log").read()
+assert "still name Redis: REDIS." in log and "hunter2" not in f"{stats} {log}"
+"""
+
+
+def test_applications_share_neither_tasks_nor_entries_and_reveal_no_password(project: Project) -> None:
+    project.append("other.py", FILES["raft_settings.py"].replace('"mysite/"', '"other/"'))
+    project.python("-c", TWO_APPLICATIONS)
+
+
+def test_all_pages_give_a_new_project_the_same_settings() -> None:
+    pages = [REPOSITORY / "README.md", *REPOSITORY.glob("docs/**/*.md")]
+    shown = [block.text for page in pages for block in blocks(page) if "CACHES = " in block.text]
+    lines = {tuple(re.findall(r"(?m)^(?:RAFT|CACHES|SESSION_\w+)\b.*", text)) for text in shown}
+    assert len({"\n".join(it).replace("raft://state.node", "raft://") for it in lines}) == 1, lines
 
 
 FILL = """
@@ -183,8 +224,10 @@ def test_logins_and_tasks_work_after_caching_ten_times_the_quota(project: Projec
         """Divides the store's quotas and the caches' limits alike."""
         return re.sub(r"\d+ << 20|(?<=max_store_mib=)\d+|(?<=max_keys=)\w+", rf"(\g<0>) // {divisor}", text)
 
+    default = inspect.signature(replace_redis).parameters["max_bytes"].default
+    limit = f"max_bytes={default // divisor}, prefix="
     for path in (project.directory / name for name in FILES):
-        path.write_text(scaled(path.read_text()))
+        path.write_text(scaled(path.read_text()).replace("prefix=", limit))
     results = 'CELERY_RESULT_BACKEND = "db+sqlite:///db.sqlite3"\nALLOWED_HOSTS = ["testserver"]\n'
     project.append("mysite/settings.py", results)
     project.python("manage.py", "migrate")

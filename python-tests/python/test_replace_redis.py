@@ -1,0 +1,180 @@
+"""What `replace_redis` makes of settings. python-tests/docs/test_docs_migration.py runs them in Django."""
+
+import copy
+import os
+import sys
+import types
+from typing import Any
+
+import pytest
+from celery import Celery
+from raft_py import ConfigError
+from raft_py.django_settings import replace_redis
+
+URL, PASSWORD = "raft://state.node", "hunter2"
+REDIS = f"redis://:{PASSWORD}@127.0.0.1:1/0"
+CACHE = {"BACKEND": "django_redis.cache.RedisCache", "LOCATION": REDIS}
+LAYER = {"BACKEND": "channels_redis.core.RedisChannelLayer", "CONFIG": {"hosts": [REDIS]}}
+CACHE_ENGINE = "django.contrib.sessions.backends.cache"
+
+
+def replaced(**settings: Any) -> dict[str, Any]:
+    replace_redis(settings, URL, prefix="shop/")
+    return settings
+
+
+@pytest.mark.parametrize(
+    ("namespace", "url_name", "options_name"),
+    [
+        ("CELERY", "CELERY_BROKER_URL", "CELERY_BROKER_TRANSPORT_OPTIONS"),
+        ("CELERY", "CELERY_BROKER_URL", "BROKER_TRANSPORT_OPTIONS"),
+        ("CELERY", "CELERY_BROKER_WRITE_URL", "CELERY_BROKER_TRANSPORT_OPTIONS"),
+        (None, "BROKER_URL", "BROKER_TRANSPORT_OPTIONS"),
+    ],
+)
+def test_celery_gets_the_url_and_the_prefix(namespace: str | None, url_name: str, options_name: str) -> None:
+    options = {"max_retries": 3, "global_keyprefix": "old", "sentinel_kwargs": {"password": PASSWORD}}
+    settings = replaced(**{url_name: REDIS, options_name: options}, CELERY_RESULT_BACKEND=REDIS)
+    app = Celery(set_as_current=False)
+    app.config_from_object(types.SimpleNamespace(**settings), namespace=namespace)
+    assert (app.conf.broker_write_url, app.conf.result_backend) == (URL, URL)
+    assert app.conf.broker_transport_options == {"max_retries": 3, "global_keyprefix": "shop/celery/"}
+    assert app.conf.result_backend_transport_options == {"global_keyprefix": "shop/celery/"}
+    assert PASSWORD not in repr(settings)
+
+
+@pytest.mark.parametrize(
+    "url",
+    [
+        "rediss://a",
+        "redis+socket:///run/a",
+        "valkey://a",
+        "sentinel://a;sentinel://b",
+        [REDIS, REDIS],
+        "redis",
+    ],
+)
+def test_each_form_of_a_url_is_replaced(url: object) -> None:
+    assert replaced(CELERY_BROKER_URL=url)["CELERY_BROKER_URL"] == URL
+
+
+def test_a_child_process_gets_the_prefix_from_the_replaced_variable(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("CELERY_BROKER_URL", REDIS)
+    in_parent = replaced()
+    assert os.environ["CELERY_BROKER_URL"] == URL
+    assert replaced() == in_parent
+    assert in_parent["CELERY_BROKER_TRANSPORT_OPTIONS"] == {"global_keyprefix": "shop/celery/"}
+
+
+def test_another_broker_keeps_its_settings() -> None:
+    kept = {"CELERY_BROKER_URL": "sqs://", "CELERY_BROKER_TRANSPORT_OPTIONS": {"region": "eu-west-1"}}
+    assert kept.items() <= replaced(**kept, CELERY_RESULT_BACKEND=REDIS).items()
+
+
+def test_celery_need_not_be_installed(
+    monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    for name in ("celery", "raft_py.celery"):
+        monkeypatch.setitem(sys.modules, name, None)
+    assert replaced(CACHES={"default": CACHE}, BROKER_URL=REDIS)["BROKER_URL"] == REDIS
+    assert "Redis: BROKER_URL." in caplog.text
+
+
+def test_caches_share_entries_only_if_they_did_in_redis() -> None:
+    caches = {
+        "redis": CACHE,
+        "default": CACHE,
+        "other-url": {**CACHE, "LOCATION": f"{REDIS}1"},
+        "other-option": {**CACHE, "OPTIONS": {"db": 1}},
+    }
+    options = [cache["OPTIONS"] for cache in replaced(CACHES=caches)["CACHES"].values()]
+    names = ["default", "default", "other-url", "other-option"]
+    assert [it["PREFIX"] for it in options] == [f"shop/cache/{name}/" for name in names]
+    assert {it["MAX_BYTES"] for it in options} == {(64 << 20) // 3}
+
+
+def test_layers_share_messages_only_if_they_did_in_redis() -> None:
+    layers = {"default": LAYER, "same": LAYER, "other": {**LAYER, "CONFIG": {"prefix": "other"}}}
+    configs = [layer["CONFIG"] for layer in replaced(CHANNEL_LAYERS=layers)["CHANNEL_LAYERS"].values()]
+    names = ["default", "default", "other"]
+    assert configs == [{"location": URL, "prefix": f"shop/channels/{name}/"} for name in names]
+
+
+@pytest.mark.parametrize(("own", "default"), [({"IGNORE_EXCEPTIONS": True}, False), ({}, True)])
+def test_a_cache_keeps_its_other_settings_and_its_sessions_are_never_evicted(
+    own: dict[str, bool], default: bool
+) -> None:
+    kept = {"KEY_PREFIX": "v2", "TIMEOUT": None}
+    settings = replaced(
+        CACHES={"logins": {**CACHE, **kept, "OPTIONS": {"PASSWORD": PASSWORD, **own}}},
+        SESSION_ENGINE=CACHE_ENGINE,
+        SESSION_CACHE_ALIAS="logins",
+        DJANGO_REDIS_IGNORE_EXCEPTIONS=default,
+    )
+    kept |= {"BACKEND": "raft_py.django.RaftCache", "LOCATION": URL}
+    options = {"PREFIX": "shop/cache/logins/", "MAX_BYTES": 64 << 20, "IGNORE_EXCEPTIONS": True}
+    assert settings["CACHES"] == {
+        "logins": {**kept, "OPTIONS": options},
+        "raft-sessions": {**kept, "OPTIONS": {"PREFIX": "shop/sessions/"}},
+    }
+    assert (settings["SESSION_ENGINE"], settings["SESSION_CACHE_ALIAS"]) == (
+        "raft_py.django",
+        "raft-sessions",
+    )
+
+
+def test_the_base_supplies_only_missing_settings_and_stays_unchanged(monkeypatch: pytest.MonkeyPatch) -> None:
+    values = {"CACHES": {"default": CACHE}, "CHANNEL_LAYERS": {"default": LAYER}, "_HIDDEN": 1, "DEBUG": True}
+    base = types.ModuleType("shop_settings")
+    vars(base).update(copy.deepcopy(values))
+    monkeypatch.setitem(sys.modules, "shop_settings", base)
+    settings: dict[str, Any] = {"DEBUG": False}
+    replace_redis(settings, URL, prefix="shop/", base="shop_settings")
+    assert settings.keys() == values.keys()
+    assert (settings["_HIDDEN"], settings["DEBUG"]) == (1, False)
+    assert values.items() <= vars(base).items()
+
+
+class Lazy:
+    """Like Django's lazy objects, which cannot be evaluated while the settings are being imported."""
+
+    def fail(self) -> Any:
+        raise AssertionError("evaluated")
+
+    __class__ = property(fail)
+    __bool__ = __str__ = fail
+
+
+def test_the_warning_names_the_remaining_settings_without_their_values(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
+    cycle: list[object] = [Lazy()]
+    cycle.append(cycle)
+    named = {
+        "HAS_REDIS": True,
+        "HUEY": {"connection": {"urls": [REDIS]}},
+        "Q_CLUSTER": {"redis": {"port": 1}},
+        "REDIS_PASSWORD": PASSWORD,
+        "SESSION_ENGINE": "redis_sessions.session",
+    }
+    replaced(CACHES={"redis": CACHE}, CHANNEL_LAYERS={"default": LAYER}, DJANGO_REDIS_IGNORE_EXCEPTIONS=True)
+    assert not caplog.text
+    replaced(**named, CACHES={"default": CACHE}, USE_REDIS=False, REDIS_LABEL=Lazy(), CYCLE=cycle)
+    assert f"Redis: {', '.join(named)}." in caplog.text
+    assert PASSWORD not in caplog.text
+
+
+@pytest.mark.parametrize(
+    ("url", "prefix", "backend", "message"),
+    [
+        (URL, "shop/", "django.core.cache.backends.locmem.LocMemCache", "found no"),
+        (URL, "", CACHE["BACKEND"], "the prefix is ''"),
+        (REDIS, "shop/", CACHE["BACKEND"], "must begin with"),
+    ],
+)
+def test_a_mistake_raises_and_changes_nothing(url: str, prefix: str, backend: str, message: str) -> None:
+    settings = {"CACHES": {"default": {"BACKEND": backend}}}
+    with pytest.raises(ConfigError, match=message) as caught:
+        replace_redis(settings, url, prefix=prefix)
+    assert settings == {"CACHES": {"default": {"BACKEND": backend}}}
+    assert PASSWORD not in str(caught.value)
