@@ -1,7 +1,9 @@
 """A cache backend and a session engine for Django.
 
-    CACHES = {"default": {"BACKEND": "raft_py.django.RaftCache", "LOCATION": "state.node"}}
+    RAFT = {"BACKEND": "raft_py.django.RaftCache", "LOCATION": "raft://state.node"}
+    CACHES = {"default": {**RAFT, "OPTIONS": {"PREFIX": "cache/", "MAX_BYTES": 64 << 20}}, "sessions": RAFT}
     SESSION_ENGINE = "raft_py.django"
+    SESSION_CACHE_ALIAS = "sessions"
 
 Values are pickled, so whoever can write the cache's keys can run code in the application.
 """
