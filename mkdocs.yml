@@ -70,6 +70,7 @@ nav:
       - libraries/state-machines.md
       - libraries/sqlite.md
       - libraries/embedding.md
+      - libraries/other-languages.md
       - libraries/web-applications.md
   - Migration:
       - migration/redis.md

@@ -133,8 +133,17 @@ def test_the_rust_dependencies_are_in_a_clone() -> None:
         assert tomllib.loads(manifest.read_text())["package"]["name"] == name
 
 
-def test_the_other_rust_that_is_shown_is_in_a_doctest() -> None:
+@pytest.mark.parametrize(
+    ("start", "source"),
+    [
+        ("config.", "lib.rs"),
+        ("/// Counts commands.", "machine/on_disk/mod.rs"),
+        ("let machine =", "machine/on_disk/mod.rs"),
+    ],
+)
+def test_the_other_rust_that_is_shown_is_in_a_doctest(start: str, source: str) -> None:
     page = REPOSITORY / "docs/libraries/rust.md"
-    (shown,) = [block.text for block in blocks(page) if block.text.startswith("config.")]
-    source = (REPOSITORY / "raft-node/src/lib.rs").read_text()
-    assert shown in re.sub(r"^ *//[/!] ", "", source, flags=re.MULTILINE)
+    (shown,) = [block.text for block in blocks(page) if block.text.startswith(start)]
+    text = (REPOSITORY / "raft-node/src" / source).read_text()
+    comments = re.sub(r"^ *//[/!]", "", text, flags=re.MULTILINE)
+    assert " ".join(shown.split()) in " ".join(comments.split())

@@ -28,6 +28,7 @@ from pathlib import Path
 
 from raft_harness.cluster import LONG_ELECTION_TIMEOUTS
 from raft_harness.process import REPOSITORY, Process, build_directory, server_binary
+from raft_harness.skip_report import require_built
 from raft_harness.waiting import TIMEOUT
 
 PAGES = sorted((REPOSITORY / "docs").glob("*/*.md"))
@@ -278,6 +279,11 @@ def _prepare(directory: Path) -> None:
 
 def run(session: Session, directory: Path, timeout: float = 2 * TIMEOUT) -> list[list[str]]:
     """Runs a session, and returns the output of each step. Sessions can share a directory."""
+    for _, text in session.parts:
+        if "raft-ffi/install" in text:
+            require_built(build_directory() / "libraft.so")
+        if " --example " in text:
+            require_built(EXAMPLES)
     home, answers = directory / "home", directory / "printed"
     if not home.exists():
         _prepare(directory)
