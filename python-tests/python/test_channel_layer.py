@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 import random
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
 import pytest
-from raft_harness import TIMEOUT
+from raft_harness import TIMEOUT, MakeCluster, Node
 from raft_harness.python_binding import solo
-from raft_py import ConfigError, RaftClient, RaftNode
+from raft_py import ConfigError, RaftClient, RaftNode, channels
 from raft_py._adapters import pubsub
 from raft_py._adapters.connection import Connection
 from raft_py.channels import RaftChannelLayer
@@ -89,18 +91,86 @@ def test_any_process_changes_groups_in_order_with_messages(
 
 
 @pytest.mark.full
-def test_a_consumer_leaves_its_group_during_an_outage(tmp_path: Path) -> None:
+@pytest.mark.parametrize("size", [1, 3])
+def test_consumers_leave_all_their_groups_after_one_read_during_an_outage(
+    make_cluster: MakeCluster, monkeypatch: pytest.MonkeyPatch, size: int
+) -> None:
+    monkeypatch.setattr(channels, "now", lambda: 100.0)
+    groups = [f"room{n}" for n in range(15)]
+
+    async def leave(layer: RaftChannelLayer, channel: str) -> None:
+        for group in groups:
+            await layer.group_discard(group, channel)
+
+    async def main(layer: RaftChannelLayer, majority: list[Node]) -> None:
+        consumers = [await layer.new_channel() for _ in range(2)]
+        for group, channel in itertools.product(groups, consumers):
+            await layer.group_add(group, channel)
+        for node in majority:
+            node.kill()
+        with mock.patch.object(layer, "_revisions", wraps=layer._revisions) as read:
+            await asyncio.gather(*(leave(layer, channel) for channel in consumers))
+        assert read.call_count == len(consumers)
+        for node in majority:
+            node.start()
+        for group in groups:
+            await layer.group_send(group, "missed")
+        for channel in consumers:
+            await layer.send(channel, "last")
+            assert await receive(layer, channel) == ["last"]
+
+    cluster = make_cluster(size).start()
+    with RaftClient([node.address for node in cluster], timeout=TIMEOUT) as client:
+        asyncio.run(main(RaftChannelLayer(client), cluster.nodes[: cluster.majority]))
+
+
+@pytest.mark.full
+def test_after_an_outage_a_consumer_gets_the_messages_from_before_it_left(
+    tmp_path: Path, may_watch: asyncio.Event, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(channels, "now", lambda: 100.0)
+
     async def main(layer: RaftChannelLayer) -> None:
         channel = await join(layer)
         node.stop()
-        await layer.group_discard("group", channel)
+        await layer.group_discard("other", channel)
         node.start()
-        await layer.group_send("group", "missed")
+        monkeypatch.setattr(channels, "_DISCARD_TIMEOUT", TIMEOUT)
+        await layer.group_send("group", "before")
+        await layer.group_discard("group", channel)
         await layer.send(channel, "last")
-        assert await receive(layer, channel) == ["last"]
+        may_watch.set()
+        assert await receive(layer, channel) == ["before"]
 
     with solo(data_dir=tmp_path) as node, RaftClient([node.address], timeout=TIMEOUT) as client:
         asyncio.run(main(RaftChannelLayer(client)))
+
+
+@pytest.mark.parametrize("is_named", [True, pytest.param(False, marks=pytest.mark.full)])
+def test_adding_a_channel_without_a_receiver_warns_once(
+    node: RaftNode, caplog: pytest.LogCaptureFixture, is_named: bool
+) -> None:
+    layer = RaftChannelLayer(node)
+    channel = "test-channel" if is_named else asyncio.run(layer.new_channel())
+    for _ in range(2):
+        asyncio.run(layer.group_add("orders", channel))
+    assert caplog.text.count(f"group_add('orders', '{channel}') has no effect unless") == 1
+
+
+@pytest.mark.full
+def test_channels_that_exist_are_added_and_only_a_name_from_elsewhere_warns(
+    node: RaftNode, caplog: pytest.LogCaptureFixture
+) -> None:
+    async def main(owner: RaftChannelLayer, other: RaftChannelLayer) -> None:
+        await owner._open("worker")
+        await owner.group_add("own", "worker")
+        await other.group_add("group", channel := await owner.new_channel())
+        assert "group_add" not in caplog.text
+        await other.group_add("group", "worker")
+        await other.group_send("group", "hello")
+        assert await receive(owner, channel) == await receive(owner, "worker") == ["hello"]
+
+    asyncio.run(main(RaftChannelLayer(node), RaftChannelLayer(node)))
 
 
 @pytest.mark.full

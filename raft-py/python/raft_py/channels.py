@@ -9,23 +9,27 @@ Messages are pickled, so whoever can write the layer's key can run code in the a
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import os
 import pickle
+import re
 from functools import cached_property
 from typing import Any
 
 from raft_py._adapters.cache_entries import pickled
 from raft_py._adapters.connection import Connection, checked_prefix
-from raft_py._adapters.pubsub import Subscriber, membership_message, topic_of
+from raft_py._adapters.pubsub import LOG, Subscriber, membership_message, topic_of
 from raft_py._coroutines import Mode
 from raft_py._errors import ConfigError, RaftError
 from raft_py._kv import requests
+from raft_py._log import warn_visibly
+from raft_py._platform import now
 
 __all__ = ["RaftChannelLayer"]
 
 # Seconds for which a consumer that leaves a group waits for the cluster.
 _DISCARD_TIMEOUT = 1.0
+# The random end of each name that `new_channel` returns.
+_GENERATED_SUFFIX = re.compile(r"[0-9a-f]{32}$")
 
 
 class RaftChannelLayer:
@@ -40,6 +44,9 @@ class RaftChannelLayer:
             )
         self._location, self._key = location, checked_prefix(prefix) + "message"
         self._subscribers: dict[asyncio.AbstractEventLoop, Subscriber] = {}
+        self._outage_until = 0.0
+        """Until this time, `group_discard` assumes that the cluster is still unavailable."""
+        self._has_warned_of_group_add = False
 
     # Importing the location may start a node, which a program that sends no message does not need.
     @cached_property
@@ -47,14 +54,20 @@ class RaftChannelLayer:
         return Connection(self._location, Mode.ASYNC)
 
     async def _revisions(self) -> tuple[int, int]:
-        """Returns the revisions of the store and of the last message. The watch may lag, so only they tell
-        which messages were sent before a change of a subscription."""
+        """Reads the current revision of the store, and the revision of the last message.
+
+        A change of a subscription must not affect the messages that were sent before it. The watch may not
+        have delivered all of those yet, so only a linearizable read can tell which one was the last.
+        """
         page = await self._store.send(requests.items(self._key, values=False, limit=1))
+        self._outage_until = 0.0
         return page.revision, page.items[0].revision if page.items else 0
 
     async def _open(self, channel: str) -> Subscriber:
+        """Creates a channel in the running event loop, and returns that loop's subscriber."""
         since, last_message = await self._revisions()
         if (loop := asyncio.get_running_loop()) not in self._subscribers:
+            # `async_to_sync` can run each call in a new event loop. Forget the loops that have been closed.
             for other in self._subscribers.copy():
                 if other.is_closed():
                     self._subscribers.pop(other, None)
@@ -64,8 +77,10 @@ class RaftChannelLayer:
 
     async def _publish(self, stored: bytes) -> None:
         await self._store.send(requests.set_(self._key, stored))
+        self._outage_until = 0.0
 
     def _subscriber_of(self, channel: str) -> Subscriber | None:
+        """Returns the subscriber of the running event loop, if the channel exists in that loop."""
         subscriber = self._subscribers.get(asyncio.get_running_loop())
         return subscriber if subscriber and channel in subscriber.channels else None
 
@@ -73,7 +88,9 @@ class RaftChannelLayer:
         """Creates a channel in this event loop, and returns its name."""
         channel = f"{prefix}{os.urandom(16).hex()}"
         subscriber = await self._open(channel)
-        if consumer := asyncio.current_task():  # If it fails, it may have no `receive` to cancel.
+        # A channel is normally removed after its consumer has cancelled `receive`. A consumer that fails may
+        # not be in `receive` at that moment, so the end of its task also starts the removal.
+        if consumer := asyncio.current_task():
             consumer.add_done_callback(lambda _: subscriber.remove_when_idle(channel))
         return channel
 
@@ -88,12 +105,32 @@ class RaftChannelLayer:
         return pickle.loads(await subscriber.receive(channel))
 
     async def group_add(self, group: str, channel: str) -> None:
-        """Adds a channel of any process to a group."""
+        """Adds an existing channel of any process to a group."""
         if subscriber := self._subscriber_of(channel):
             _, last_message = await self._revisions()
             subscriber.change_subscription(channel, topic_of("group", group), last_message, is_member=True)
         else:
+            self._warn_if_channel_may_not_exist(group, channel)
             await self._publish(membership_message(channel, group, is_member=True))
+
+    def _warn_if_channel_may_not_exist(self, group: str, channel: str) -> None:
+        """Warns once per layer. Only the event loop that has a channel records its groups, so `group_add` has
+        no effect if there is no such loop. This is not an error, because another process may have the
+        channel, as `runworker` does."""
+        if self._has_warned_of_group_add:
+            return
+        has_closed_loop = any(
+            loop.is_closed() and channel in subscriber.channels
+            for loop, subscriber in self._subscribers.copy().items()
+        )
+        if has_closed_loop or not _GENERATED_SUFFIX.search(str(channel)):
+            self._has_warned_of_group_add = True
+            warn_visibly(
+                LOG,
+                f"group_add({group!r}, {channel!r}) has no effect unless a running event loop, such as that "
+                "of runworker, already receives from this channel. Create the channel with new_channel() in "
+                "the event loop that receives from it, or use InMemoryChannelLayer in tests",
+            )
 
     async def group_discard(self, group: str, channel: str) -> None:
         """Removes a channel of any process from a group. In the channel's own event loop, this also works
@@ -101,10 +138,14 @@ class RaftChannelLayer:
         if (subscriber := self._subscriber_of(channel)) is None:
             await self._publish(membership_message(channel, group, is_member=False))
             return
-        last_message = 0
+        last_message = 0  # Without the cluster, the channel leaves the group without awaiting any message.
         try:
-            with contextlib.suppress(RaftError, asyncio.TimeoutError):
+            if now() >= self._outage_until:
                 _, last_message = await asyncio.wait_for(self._revisions(), _DISCARD_TIMEOUT)
+        except (RaftError, asyncio.TimeoutError):
+            # Channels leaves each of a consumer's groups before it calls `disconnect`, and daphne kills the
+            # consumer ten seconds after its socket has closed. So only the first group waits for the cluster.
+            self._outage_until = now() + _DISCARD_TIMEOUT
         finally:
             subscriber.change_subscription(channel, topic_of("group", group), last_message, is_member=False)
 

@@ -1,8 +1,12 @@
 """Publish/subscribe for the channel layer.
 
-Each message overwrites one key, which every receiving event loop watches. A loop keeps the groups of its own
-channels in memory, so a connection costs no write, and a crash leaves nothing in the store. Any other
-loop changes those groups by a message to the channel. Releases before 0.9.0 ignore its topic.
+All messages are written to the same key, and every event loop that has a channel watches that key. The first
+line of a message is its topic, which names the channel or group that it is for.
+
+An event loop keeps the group memberships of its channels in its own memory. So a new connection costs no
+write, and a process that crashes leaves nothing in the store. To change the groups of a channel in another
+event loop, the layer publishes a membership message, which that loop applies. Releases before 0.9.0 ignore
+membership messages, because no channel subscribes to their topics.
 """
 
 from __future__ import annotations
@@ -17,8 +21,9 @@ from raft_py._adapters.connection import Connection, escape
 from raft_py._errors import CompactedError, RaftError
 from raft_py._log import warn_visibly
 
-_LOG = logging.getLogger("raft_py.channels")
-# Seconds for which a channel outlives its consumer. After a `receive` has timed out, another may follow.
+LOG = logging.getLogger("raft_py.channels")
+# Seconds for which a channel is kept after its consumer has ended or its `receive` was cancelled. It cannot
+# be removed at once, because a caller whose `receive` has timed out may call `receive` again.
 _IDLE_TIMEOUT = 60.0
 _RECONNECT_DELAY = 0.5
 _ADD, _DISCARD = b"add:", b"discard:"
@@ -52,18 +57,20 @@ class Subscriber:
         self._topics: dict[bytes, set[Channel]] = {}
         self._revision = since
         self._deferred: deque[tuple[int, str, bytes, bool]] = deque()
-        """This loop's changes of subscriptions, which wait for the messages up to their revisions."""
-        # The task outlives the request that has started it, and must not keep that request's context.
+        """The changes of subscriptions that this loop has requested, as tuples of revision, channel, topic
+        and is_member. Each takes effect once the watch has delivered the messages up to its revision."""
+        # A task inherits the context variables of its creator. This task outlives the request that creates
+        # it, so it gets an empty context, which keeps none of that request's objects alive.
         self.task = contextvars.Context().run(asyncio.ensure_future, self._run(store, key, since))
 
     def open(self, name: str, after: int) -> None:
-        """Creates a channel if necessary, which gets its messages after a revision."""
+        """Creates a channel unless it exists. It receives the messages after the revision `after`."""
         self.channels.setdefault(name, Channel())
         self.change_subscription(name, topic_of("channel", name), after, is_member=True)
 
     def change_subscription(self, name: str, topic: bytes, after: int, *, is_member: bool) -> None:
-        """Begins or ends a subscription once the messages up to revision `after` were delivered. Those may
-        change it, too."""
+        """Subscribes a channel to a topic, or unsubscribes it, once the messages up to the revision `after`
+        have been delivered. Those may include membership messages, which must not undo this later change."""
         self._deferred.append((after, name, topic, is_member))
         self._apply_deferred(self._revision)
 
@@ -99,7 +106,8 @@ class Subscriber:
         return message
 
     def remove_when_idle(self, name: str) -> None:
-        """Removes a channel later, unless `receive` is called again. Consumers do not close channels."""
+        """Removes a channel after `_IDLE_TIMEOUT`, unless `receive` is called for it before then. Channels
+        has no call that closes a channel, so only this timeout frees it."""
         channel, loop = self.channels.get(name), self.task.get_loop()
         if channel and not (channel.receivers or channel.removal or loop.is_closed()):
             channel.removal = loop.call_later(_IDLE_TIMEOUT, self._remove, name)
@@ -110,6 +118,7 @@ class Subscriber:
             self._set_subscription(channel, topic, False)
 
     async def _run(self, store: Connection, key: str, since: int | None) -> None:
+        """Watches the key and delivers its messages. After an outage, it resumes after the last message."""
         has_warned = False
         while True:
             try:
@@ -122,20 +131,24 @@ class Subscriber:
                         if isinstance(change.value, bytes):
                             self._deliver(change.value)
             except CompactedError as error:  # noqa: PERF203
-                warn_visibly(_LOG, f"the channel layer may have missed messages: {error}")
-                since = None  # The cluster may also be a new one, with lower revisions.
+                warn_visibly(LOG, f"the channel layer may have missed messages: {error}")
+                # Resume at the current revision. If the cluster was replaced, its revisions may be lower than
+                # those that the deferred changes wait for, so apply all of them now.
+                since = None
                 self._apply_deferred(math.inf)
             except RaftError as error:
                 if not has_warned:
-                    warn_visibly(_LOG, f"the channel layer cannot receive messages, and retries: {error}")
+                    warn_visibly(LOG, f"the channel layer cannot receive messages, and retries: {error}")
                 has_warned = True
                 await asyncio.sleep(_RECONNECT_DELAY)
 
     def _deliver(self, stored: bytes) -> None:
+        """Applies a membership message, or queues any other message for the subscribers of its topic."""
         topic, newline, message = stored.partition(b"\n")
         if topic.startswith((_ADD, _DISCARD)):
-            for channel in list(self._topics.get(topic.partition(b":")[2] + newline, ())):
-                self._set_subscription(channel, message, topic.startswith(_ADD))
+            channel_topic, group_topic = topic.partition(b":")[2] + newline, message
+            for channel in list(self._topics.get(channel_topic, ())):
+                self._set_subscription(channel, group_topic, topic.startswith(_ADD))
         else:
             for channel in self._topics.get(topic + newline, ()):
                 channel.messages.put_nowait(message)
