@@ -5,6 +5,8 @@ x-server: &server
     RAFT_PEERS: raft=raft:12000,raft-2=raft-2:12000,raft-3=raft-3:12000
     RAFT_TOKEN_FILE: /run/secrets/root-token
   secrets: [root-token]
+  # A member of a cluster holds the store twice while it catches up from a snapshot.
+  mem_limit: 1536m
 
 x-application: &application
   environment:
@@ -16,6 +18,7 @@ services:
   raft:
     <<: *server
     command: raft-server raft 12000 --host 0.0.0.0 --data-dir /raft
+    ports: ["127.0.0.1:8001:12000"]  # For the dashboard.
   raft-2:
     <<: *server
     command: raft-server raft-2 12000 --host 0.0.0.0 --data-dir /raft
@@ -24,7 +27,13 @@ services:
     <<: *server
     command: raft-server raft-3 12000 --host 0.0.0.0 --data-dir /raft
     volumes: ["raft-3:/raft"]
-  migrate: *application
+  migrate:
+    <<: *application
+    # The other services depend on migrate. So they all start even if one server is broken, and stop before any server.
+    depends_on:
+      raft: { condition: service_healthy, required: false }
+      raft-2: { condition: service_healthy, required: false }
+      raft-3: { condition: service_healthy, required: false }
   web: *application
   worker: *application
   beat: *application

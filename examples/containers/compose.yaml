@@ -1,12 +1,12 @@
 # A Django and Celery application without Redis: see docs/guides/containers.md.
 x-container: &container
-  build: .
   read_only: true
   tmpfs: [/tmp]
   restart: unless-stopped
 
 x-application: &application
   <<: *container
+  build: .
   environment:
     RAFT_ENDPOINTS: raft:12000
     SECRET_KEY: only-for-this-example
@@ -17,12 +17,16 @@ x-application: &application
 services:
   raft:
     <<: *container
+    build: { context: ., target: server }
     command: raft-server raft 12000 --single --host 0.0.0.0 --advertise raft:12000 --insecure --data-dir /raft
     environment: { RAFT_MAX_STORE_MIB: 256, RAFT_MAX_KEYS: 500000 }
+    mem_limit: 1g  # What a single server needs for this quota: see docs/reference/limits.md#memory.
     volumes: ["raft:/raft"]
     healthcheck:
       test: [CMD, raft-server, client, probe, ready, --endpoints, "127.0.0.1:12000"]
       interval: 10s
+      start_period: 30s
+      start_interval: 1s
   migrate:
     <<: *application
     command: python manage.py migrate
@@ -36,6 +40,7 @@ services:
   worker:
     <<: *application
     command: celery --app mysite worker --concurrency 2
+    stop_grace_period: 1m  # A task that takes longer is killed at a deployment, and runs again.
   beat:
     <<: *application
     command: celery --app mysite beat --scheduler raft_py.celery:RaftScheduler

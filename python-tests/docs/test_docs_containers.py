@@ -1,7 +1,11 @@
 """Follows docs/guides/containers.md with the services of examples/containers."""
 
+import json
+import signal
 import subprocess
+import uuid
 from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
@@ -16,12 +20,42 @@ EXAMPLE = REPOSITORY / "examples/containers"
 BLOCKS = blocks(REPOSITORY / "docs/guides/containers.md")
 REASON = compose.unavailable_reason()
 CURL = "curl --fail-with-body -b cookies localhost:8000"
+SERVERS = ["raft", "raft-2", "raft-3"]
+APPLICATION = ["migrate", "web", "worker", "beat"]
+# A task that is running whenever the worker is told to stop, and needs the store some time after that.
+LONG_TASK = """
+import pathlib, time
+from celery.signals import worker_shutting_down
+
+STOPPING = pathlib.Path("/tmp/stopping")
+worker_shutting_down.connect(lambda **_: STOPPING.touch(), weak=False)
+
+@app.task
+def long_task(name):
+    with open("/database/runs", "a") as runs:
+        print(name, file=runs)
+    while not STOPPING.exists():
+        time.sleep(0.1)
+    time.sleep(2)
+    cache.set(name, "finished", timeout=None)
+"""
+LONG_TASK_VIEW = """
+from mysite.celery import long_task
+
+def send_long_task(request):
+    long_task.delay(request.POST["name"])
+    return HttpResponse("sent")
+
+urlpatterns.append(path("long_task", send_long_task))
+"""
 
 
 def test_the_guide_quotes_the_example() -> None:
-    for language, name in {"yaml": "compose.yaml", "python": "mysite/settings.py"}.items():
-        (shown,) = [block.lines for block in BLOCKS if block.language == language]
+    files = {"dockerfile": "Dockerfile", "yaml": "compose.yaml", "python": "mysite/settings.py"}
+    for language, name in files.items():
+        shown = [line for block in BLOCKS if block.language == language for line in block.lines]
         lines = {line.partition("  #")[0].strip() for line in (EXAMPLE / name).read_text().splitlines()}
+        assert shown
         assert {line.strip() for line in shown if not line.startswith("#")} <= lines
 
 
@@ -34,8 +68,15 @@ def project(make_cluster: MakeCluster, tmp_path: Path) -> Iterator[ComposeProjec
     network = make_cluster(24, kind=NamespaceCluster)  # It only provides the namespaces.
     assert isinstance(network, NamespaceCluster)
     created = ComposeProject(EXAMPLE, tmp_path, network, packages)
+    append(created, "mysite/celery.py", LONG_TASK)
+    append(created, "mysite/urls.py", LONG_TASK_VIEW)
     yield created
     created.close()
+
+
+def append(project: ComposeProject, name: str, text: str) -> None:
+    with (project.context / name).open("a") as file:
+        file.write(text)
 
 
 def expect(project: ComposeProject, command: str, *shown: str) -> None:
@@ -52,16 +93,21 @@ def expect(project: ComposeProject, command: str, *shown: str) -> None:
         attempt()
 
 
-def follow(project: ComposeProject, title: str) -> None:
+def steps(title: str) -> list[list[str]]:
+    """The commands of a section, each followed by the lines of its output."""
     (lines,) = [block.lines for block in BLOCKS if (block.title, block.language) == (title, "text")]
-    for step in "\n".join(["", *lines]).split("\n$ ")[1:]:
-        expect(project, *step.split("\n"))
+    return [step.split("\n") for step in "\n".join(["", *lines]).split("\n$ ")[1:]]
+
+
+def follow(project: ComposeProject, title: str) -> None:
+    for step in steps(title):
+        expect(project, *step)
 
 
 def replace(project: ComposeProject, name: str, *, crashes: bool = False) -> None:
     container = project.containers[name]
     if not crashes:
-        container.stop()
+        compose.stop([container])
     project.create(name, container.service)
 
 
@@ -74,15 +120,70 @@ def check_application(project: ComposeProject) -> None:
     eventually(lambda: int(project.shell(f"{CURL}/ticks")) > ticks, "beat sends a task", 120, 0.5)
 
 
+def is_queue_empty(project: ComposeProject) -> bool:
+    listing = json.loads(project.shell("docker compose exec web raft-server client queue -o json"))
+    return not any(queue["waiting"] + queue["running"] for queue in listing["queues"])
+
+
+@contextmanager
+def task_runs_once(project: ComposeProject) -> Iterator[None]:
+    """Starts a long task. The block must stop the worker, and start a new one."""
+    name, runs = uuid.uuid4().hex, project.directory / "volumes/database/runs"
+    expect(project, f"{CURL}/long_task -X POST -d name={name}", "sent")
+    eventually(lambda: runs.exists() and name in runs.read_text(), "the task runs")
+    yield
+    assert name in project.shell("docker compose exec web raft-server client keys cache/")
+    # A task that the old worker has not acknowledged is still in the queue, and would run again.
+    eventually(lambda: is_queue_empty(project), "the task has left the queue", interval=0.5)
+    assert runs.read_text().count(name) == 1
+
+
+@contextmanager
+def replaces_only(project: ComposeProject, names: list[str]) -> Iterator[None]:
+    """Checks that the block replaces these containers, and that all others which were running still are."""
+    running = {name: it for name, it in project.containers.items() if it.process.running}
+    yield
+    stopped = {name for name, it in running.items() if not it.process.running}
+    assert stopped == running.keys() & set(names)
+
+
+def deploy(project: ComposeProject, options: str = "") -> None:
+    """Deploys a changed application while a task is running. No running server may stop."""
+    version = uuid.uuid4().hex
+    append(
+        project,
+        "mysite/urls.py",
+        f"urlpatterns.insert(0, path('version', lambda _: HttpResponse('{version}')))\n",
+    )
+    ((command,),) = steps("Deploy the application")
+    with task_runs_once(project), replaces_only(project, APPLICATION):
+        project.shell(f"{command} {options}")
+    expect(project, f"{CURL}/version", version)
+    check_application(project)
+
+
+@contextmanager
+def broken(project: ComposeProject, server: str) -> Iterator[None]:
+    """Kills a server, and makes it exit at each start, because it cannot open its data directory."""
+    volume = project.directory / "volumes" / server
+    volume.chmod(0)
+    project.remove(server)
+    yield
+    assert not project.containers[server].process.running
+    volume.chmod(0o700)
+    project.shell(f"docker compose up --detach --wait {server}")
+
+
 @pytest.mark.full
 @pytest.mark.deadline(900)
 @pytest.mark.skipif(REASON is not None, reason=str(REASON))
 def test_a_login_and_a_task_survive_the_replacement_of_each_service(project: ComposeProject) -> None:
     follow(project, "Run the example")
+    deploy(project)
 
     # The task waits in the queue while the other services are replaced.
     worker = project.containers["worker"]
-    worker.stop()
+    compose.stop([worker])
     expect(project, f"{CURL}/report -X POST", "ordered")
     for name in ("raft", "migrate", "web", "beat"):
         replace(project, name)
@@ -95,10 +196,45 @@ def test_a_login_and_a_task_survive_the_replacement_of_each_service(project: Com
     check_application(project)
     assert not [it.log.name for it in project.containers.values() if "Read-only" in it.log.read_text()]
 
+
+@pytest.mark.full
+@pytest.mark.deadline(1800)
+@pytest.mark.skipif(REASON is not None, reason=str(REASON))
+def test_three_servers_keep_running_through_deployments_and_any_one_can_be_down(
+    project: ComposeProject,
+) -> None:
+    follow(project, "Run the example")
     follow(project, "Run three servers with a token")
     check_application(project)
-    anonymous = f"curl -o /dev/null -w %{{http_code}} {project.containers['raft'].network.host}:12000"
-    expect(project, f"{anonymous}/api/keys", "401")
     expect(project, "docker compose exec raft-2 raft-server client why", "…", "…Failure tolerance: 1.")
-    project.remove("raft")
-    check_application(project)
+    status = "curl -o /dev/null -w %{http_code} localhost:8001"
+    expect(project, f"{status}/", "200")
+    expect(project, f"{status}/api/keys", "401")
+    expect(project, f'{status}/api/keys -H "Authorization: Bearer $(cat secrets/root-token)"', "200")
+
+    deploy(project)
+    assert "secrets" not in project.shell("docker compose exec web ls").split()
+    for server in SERVERS:
+        with broken(project, server):
+            deploy(project)
+    # The application's first endpoint accepts connections, but does not respond.
+    project.containers["raft"].send(signal.SIGSTOP)
+    deploy(project)
+    project.containers["raft"].send(signal.SIGCONT)
+
+    # The servers stop only after the worker. A single service starts all three of them.
+    with task_runs_once(project):
+        project.shell("docker compose stop")
+        project.shell("docker compose up --detach web")
+        assert all(project.containers[server].process.running for server in SERVERS)
+        project.shell("docker compose up --detach")
+
+    project.wheel.write_text("A new release, which changes the servers' image.")
+    deploy(project, f"--no-deps {' '.join(APPLICATION)}")
+    *upgrades, (last,) = steps("Upgrade the servers")
+    for server, (command,) in zip(SERVERS, upgrades, strict=True):
+        with replaces_only(project, [server]):
+            project.shell(command)
+        check_application(project)
+    with replaces_only(project, []):
+        project.shell(last)

@@ -1,9 +1,12 @@
 """Runs the services of a Compose project, each in its own namespaces, unprivileged and with a read-only root.
 
 Compose itself validates and merges the files. No container engine runs: this module emulates the manual's few
-`docker compose` commands, and the test's own Python packages replace those that the Dockerfile installs.
+`docker compose` commands, and the test's own Python packages replace those that the Dockerfile installs. It
+follows Compose's rules for which containers are replaced, and for the order in which they stop and start.
 """
 
+import hashlib
+import itertools
 import json
 import os
 import re
@@ -12,9 +15,13 @@ import shutil
 import signal
 import subprocess
 import sys
-from collections.abc import Sequence
+import tempfile
+from collections.abc import Iterable, Sequence
+from graphlib import TopologicalSorter
 from pathlib import Path
 from typing import Any
+
+import raft_py
 
 from raft_harness import namespaces
 from raft_harness.c_toolchain import run
@@ -25,11 +32,12 @@ from raft_harness.waiting import eventually
 
 VERSION = "5.5.1"
 PROGRAM = REPOSITORY / "target/compose/bin/docker-compose"
-# The test fails for any other key of a service, because it would not be emulated.
+# The test fails for any other key of a service, so that it does not ignore one unnoticed.
 EMULATED_KEYS = {
     *("build", "command", "depends_on", "entrypoint", "environment", "healthcheck", "networks", "ports"),
     *("read_only", "restart", "secrets", "tmpfs", "volumes"),
 }
+UNENFORCED_KEYS = {"mem_limit", "stop_grace_period"}
 SYSTEM_PATHS = ["/bin", "/lib", "/lib64", "/usr", "/etc/ld.so.cache", sys.base_prefix, sys.prefix]
 
 
@@ -47,40 +55,76 @@ def install() -> None:
         run("micromamba", "create", "--yes", "--prefix", PROGRAM.parents[1], *source, timeout=300)
 
 
-class Image:
-    """What a Dockerfile says about its containers."""
+def _in_dependency_order(services: dict[str, Any]) -> list[list[str]]:
+    """Groups the services, so that each depends only on services in earlier groups."""
+    sorter = TopologicalSorter({name: service.get("depends_on", {}) for name, service in services.items()})
+    sorter.prepare()
+    groups = []
+    while ready := sorter.get_ready():
+        groups.append(list(ready))
+        sorter.done(*ready)
+    return groups
 
-    def __init__(self, context: Path, packages: Path) -> None:
-        text = (context / "Dockerfile").read_text()
-        (self.user,), (self.workdir,) = (re.findall(rf"(?m)^{it} (.+)", text) for it in ("USER", "WORKDIR"))
+
+class Image:
+    """One stage of a Dockerfile. Its digest covers its instructions, and the files that they copy."""
+
+    def __init__(self, project: "ComposeProject", target: str | None) -> None:
+        text = re.sub(r"(?m)^(#.*)?\n", "", (project.context / "Dockerfile").read_text())
+        stages = re.findall(r"(?ms)^FROM .*?(?=^FROM |\Z)", text)
+        text = next(it for it in stages if f" AS {target}\n" in it) if target else stages[-1]
+        assert text.startswith("FROM python:"), "a stage that extends another is not emulated"
+        (self.user,) = re.findall(r"(?m)^USER (.+)", text)
         assert int(self.user) > 0
+        self.workdir = "".join(re.findall(r"(?m)^WORKDIR (.+)", text)) or "/"
         self.owned_directories = re.findall(r"install -d -o \w+ (.+)", text)[0].split()
         self.env = {
             "PATH": f"{Path(sys.executable).parent}:/usr/bin:/bin",
-            "PYTHONPATH": str(packages),
-            "HOME": re.findall(r"--home-dir (\S+)", text)[0],
+            "PYTHONPATH": str(project.packages),
+            # The test's packages have no bytecode, unlike an image's. So the containers share a cache.
+            "PYTHONPYCACHEPREFIX": "/bytecode",
+            "HOME": "".join(re.findall(r"--home-dir (\S+)", text)) or "/",
             **dict(re.findall(r"(?m)^ENV (\w+)=(.+)", text)),
         }
-        self.files = {str(path): Path(path) for path in [*SYSTEM_PATHS, packages] if Path(path).exists()}
-        for source, target in re.findall(r"(?m)^COPY (\S+) ([^/\s]\S*)$", text):
-            self.files[f"{self.workdir}/{target}"] = context / source
+        # An editable installation of raft_py is outside sys.prefix.
+        shared = [*SYSTEM_PATHS, project.packages, Path(raft_py.__file__).parent]
+        self.files = {str(path): Path(path) for path in shared if Path(path).exists()}
+        copies = Path(tempfile.mkdtemp(prefix="image-", dir=project.directory))
+        for pattern, directory in re.findall(r"(?m)^COPY (\S+) (\S+)$", text):
+            path = Path(self.workdir, directory)
+            self.files[str(path)] = copies / path.relative_to("/")
+            self._copy(project.context, pattern, self.files[str(path)])
+        contents = [path.read_bytes() for path in sorted(copies.rglob("*")) if path.is_file()]
+        self.digest = hashlib.sha256(b"".join([text.encode(), *contents])).hexdigest()
+
+    @staticmethod
+    def _copy(context: Path, pattern: str, directory: Path) -> None:
+        """Copies the files that match, or for "." all files that .dockerignore does not list."""
+        directory.mkdir(parents=True)
+        if pattern == ".":
+            ignored = shutil.ignore_patterns(*(context / ".dockerignore").read_text().splitlines())
+            shutil.copytree(context, directory, ignore=ignored, dirs_exist_ok=True)
+        else:
+            (source,) = context.glob(pattern)
+            shutil.copy(source, directory)
 
 
 class Container:
-    """One run of a service, at an address that no earlier container had."""
+    """One run of a service, at another address than the service's previous container."""
 
     def __init__(self, project: "ComposeProject", name: str, service: dict[str, Any]) -> None:
-        assert set(service) <= EMULATED_KEYS
+        assert set(service) <= EMULATED_KEYS | UNENFORCED_KEYS
         assert service["read_only"]
         self.project, self.service, self.network = project, service, project.unused_networks.pop(0)
-        self.log = project.directory / f"{name}.log"
+        self.image, self.log = project.images[name], project.directory / f"{name}.log"
+        self.is_paused = False
 
     def start(self) -> None:
         self.process = Process(self.command(self.service["command"]), self.log)
 
     def command(self, arguments: Sequence[str]) -> list[str]:
         """Returns a command that runs a program as process 1, with the container's network and files."""
-        project, image, service = self.project, self.project.image, self.service
+        project, image, service = self.project, self.image, self.service
         root = project.directory / "root"
         steps = [["mount", "-t", "tmpfs", "-o", "mode=755", "root", root]]
 
@@ -100,8 +144,9 @@ class Container:
             bind(Path(device), device, "rw")
         for target, source in {**image.files, **project.etc}.items():
             bind(source, target, "ro")
+        bind(project.directory / "bytecode", "/bytecode", "rw")
         for volume in service.get("volumes", []):
-            bind(project.volume(volume["source"], volume["target"]), volume["target"], "rw")
+            bind(project.volume(volume["source"], volume["target"], image), volume["target"], "rw")
         for secret in service.get("secrets", []):
             bind(Path(project.config()["secrets"][secret["source"]]["file"]), secret["target"], "ro")
         steps.append(["mount", "-o", "remount,ro", root])
@@ -114,28 +159,47 @@ class Container:
         container = ["unshare", "--mount", "--ipc", "--uts", "--pid", "--fork", "sh", "-ec", script]
         return ["ip", "netns", "exec", self.network.namespace, *isolated, *container]
 
-    def is_healthy(self) -> bool:
-        assert self.process.running, self.log.read_text()
-        check = self.command(self.service["healthcheck"]["test"][1:])
-        return subprocess.run(check, capture_output=True, timeout=120, check=False).returncode == 0
+    def becomes_healthy(self) -> bool:
+        """Waits until the health check passes. Returns False if the container has exited or is paused."""
 
-    def stop(self) -> None:
-        """Sends SIGTERM to process 1, which must exit cleanly."""
-        if self.process.running:
-            pid = self.process.pid
-            for _ in range(3):
-                (pid,) = map(int, Path(f"/proc/{pid}/task/{pid}/children").read_text().split())
-            os.kill(pid, signal.SIGTERM)
-        assert self.process.wait() == 0, self.log.read_text()
+        def has_failed() -> bool:
+            return self.is_paused or not self.process.running
+
+        def passes() -> bool:
+            check = self.command(self.service["healthcheck"]["test"][1:])
+            return subprocess.run(check, capture_output=True, timeout=120, check=False).returncode == 0
+
+        eventually(lambda: has_failed() or passes(), f"{self.log.stem} is healthy", 120, 0.5)
+        return not has_failed()
+
+    def send(self, number: signal.Signals) -> None:
+        """Sends a signal to process 1."""
+        pid = self.process.pid
+        for _ in range(3):
+            (pid,) = map(int, Path(f"/proc/{pid}/task/{pid}/children").read_text().split())
+        os.kill(pid, number)
+        self.is_paused = number == signal.SIGSTOP
+
+
+def stop(containers: Iterable[Container]) -> None:
+    """Sends SIGTERM to the running containers at the same time. Each must exit cleanly."""
+    running = [container for container in containers if container.process.running]
+    for container in running:
+        container.send(signal.SIGTERM)
+    for container in running:
+        assert container.process.wait() == 0, container.log.read_text()
 
 
 class ComposeProject:
     """A copy of a project's directory, and its containers."""
 
     def __init__(self, source: Path, directory: Path, network: NamespaceCluster, packages: Path) -> None:
-        self.directory, self.hub = directory, network.hub
-        self.context = Path(shutil.copytree(source, directory / "project"))
-        self.image = Image(self.context, packages)
+        self.directory, self.hub, self.packages = directory, network.hub, packages
+        leftovers = shutil.ignore_patterns("*.whl", "secrets")
+        self.context = Path(shutil.copytree(source, directory / "project", ignore=leftovers))
+        self.wheel = self.context / "raft_py-0-py3-none-any.whl"
+        self.wheel.write_text("Nothing installs this file, but a change of it changes the images.")
+        self.images: dict[str, Image] = {}
         self.unused_networks = [node for node in network if isinstance(node, NamespaceNode)]
         self.containers: dict[str, Container] = {}
         self.env = {"PATH": os.environ["PATH"], "HOME": str(directory), "CURL_HOME": str(directory)}
@@ -144,18 +208,21 @@ class ComposeProject:
         }
         (directory / "root").mkdir()
         (directory / "nsswitch.conf").write_text("hosts: files\npasswd: files\ngroup: files\n")
-        (directory / "passwd").write_text(f"app:x:{self.image.user}:{self.image.user}::/tmp:/bin/sh\n")
-        (directory / "group").write_text(f"app:x:{self.image.user}:\n")
+        user = Image(self, None).user
+        (directory / "bytecode").mkdir()
+        os.chown(directory / "bytecode", int(user), 0)
+        (directory / "passwd").write_text(f"app:x:{user}:{user}::/tmp:/bin/sh\n")
+        (directory / "group").write_text(f"app:x:{user}:\n")
 
     def config(self) -> dict[str, Any]:
         return json.loads(run(PROGRAM, "config", "--format", "json", cwd=self.context, env=self.env))
 
-    def volume(self, name: str, target: str) -> Path:
+    def volume(self, name: str, target: str, image: Image) -> Path:
         """As in Docker, a new volume has the owner of the image's directory."""
         if not (path := self.directory / "volumes" / name).exists():
             path.mkdir(parents=True)
-            if target in self.image.owned_directories:
-                os.chown(path, int(self.image.user), 0)
+            if target in image.owned_directories:
+                os.chown(path, int(image.user), 0)
         return path
 
     def shell(self, line: str) -> str:
@@ -163,13 +230,13 @@ class ComposeProject:
         match shlex.split(line):
             case ["export", assignment]:
                 self.env.update([assignment.split("=")])
-            case ["docker", "compose", "up", "--detach", *names]:
-                self._up([name for name in names if name != "--wait"], waits="--wait" in names)
+            case ["docker", "compose", "up", *words]:
+                options = {word for word in words if word.startswith("--")}
+                assert {"--detach"} <= options <= {"--build", "--detach", "--no-deps", "--wait"}
+                self._up([word for word in words if word not in options], options)
             case ["docker", "compose", "stop"]:
-                for container in sorted(
-                    self.containers.values(), key=lambda it: "depends_on" not in it.service
-                ):
-                    container.stop()
+                for group in reversed(_in_dependency_order(self.config()["services"])):
+                    stop(self.containers[name] for name in group if name in self.containers)
             case ["docker", "compose", "exec", "-T", name, *arguments, redirection] if redirection[0] == ">":
                 (self.context / redirection[1:]).write_text(run(*self.containers[name].command(arguments)))
             case ["docker", "compose", "exec", name, *arguments]:
@@ -180,37 +247,59 @@ class ComposeProject:
                 return run("ip", "netns", "exec", self.hub, "sh", "-c", line, cwd=self.context, env=self.env)
         return ""
 
-    def _up(self, names: list[str], *, waits: bool) -> None:
-        """Starts the services after their dependencies, and replaces those whose definition has changed."""
-        services, started = self.config()["services"], set()
+    def _select(self, names: list[str], *, with_dependencies: bool) -> dict[str, Any]:
+        """Returns the named services, or all if there are no names."""
+        services = self.config()["services"]
+        selected = set(names or services)
+        for group in reversed(_in_dependency_order(services)) if with_dependencies else []:
+            for name in selected.intersection(group):
+                selected.update(services[name].get("depends_on", {}))
+        return {name: services[name] for name in selected}
 
-        def start(name: str) -> None:
-            for other, dependency in services[name].get("depends_on", {}).items():
-                start(other)
-                if dependency["condition"] == "service_healthy":
-                    self._wait_until_healthy(other)
-                else:
-                    assert dependency["condition"] == "service_completed_successfully"
-                    assert self.containers[other].process.wait(120) == 0
-            old = self.containers.get(name)
-            if name not in started and not (old and old.process.running and old.service == services[name]):
-                if old:
-                    old.stop()
-                self.create(name, services[name])
-            started.add(name)
+    def _up(self, names: list[str], options: set[str]) -> None:
+        """Like Compose, first removes all containers whose definition or image has changed, and only then
+        starts the services. Both steps begin with the dependencies."""
+        services = self._select(names, with_dependencies="--no-deps" not in options)
+        groups = [[name for name in group if name in services] for group in _in_dependency_order(services)]
+        for name, service in services.items():
+            if "--build" in options or name not in self.images:
+                self.images[name] = Image(self, service["build"].get("target"))
 
-        for name in names or services:
-            start(name)
-        for name in names if waits else []:
-            self._wait_until_healthy(name)
+        def is_outdated(name: str) -> bool:
+            old = self.containers[name]
+            return (old.service, old.image.digest) != (services[name], self.images[name].digest)
 
-    def _wait_until_healthy(self, name: str) -> None:
-        eventually(self.containers[name].is_healthy, f"{name} is healthy", 120, 0.5)
+        for group in groups:
+            outdated = [name for name in group if name in self.containers and is_outdated(name)]
+            stop(self.containers[name] for name in outdated)
+            for name in outdated:
+                self.remove(name)
+        for name in itertools.chain(*groups):
+            self._start(name, services)
+        for name in services if "--wait" in options else []:
+            assert self._wait_for(name, "service_healthy"), f"{name} failed to start"
+
+    def _start(self, name: str, selected: dict[str, Any]) -> None:
+        """Waits for those dependencies of a service that are selected, and starts it unless it is running."""
+        for other, dependency in selected[name].get("depends_on", {}).items():
+            if other in selected:
+                is_met = self._wait_for(other, dependency["condition"])
+                assert is_met or not dependency["required"], f"dependency {other} failed to start"
+        if name not in self.containers or not self.containers[name].process.running:
+            self.create(name, selected[name])
+
+    def _wait_for(self, name: str, condition: str) -> bool:
+        """Returns whether a service meets a condition of `depends_on`, once that is decided."""
+        if condition == "service_healthy":
+            return self.containers[name].becomes_healthy()
+        assert condition == "service_completed_successfully"
+        return self.containers[name].process.wait(120) == 0
 
     def create(self, name: str, service: dict[str, Any]) -> None:
         """Starts a new container for a service, and publishes its name and ports."""
         self.remove(name)
         self.containers[name] = Container(self, name, service)
+        run("ip", "-n", self.containers[name].network.namespace, "link", "set", "eth0", "up")
         self._publish()
         self.containers[name].start()
 
@@ -221,6 +310,7 @@ class ComposeProject:
             inside = ["ip", "netns", "pids", container.network.namespace]
             eventually(lambda: not run(*inside), f"the processes of {name} have ended")
             run("ip", "-n", container.network.namespace, "link", "set", "eth0", "down")
+            self.unused_networks.append(container.network)
             self._publish()
 
     def _publish(self) -> None:

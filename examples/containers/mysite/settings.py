@@ -7,7 +7,8 @@ import raft_py.celery  # noqa: F401
 CELERY_BROKER_URL = CELERY_RESULT_BACKEND = "raft://"
 RAFT = {"BACKEND": "raft_py.django.RaftCache", "LOCATION": "raft://"}
 CACHES = {"default": {**RAFT, "OPTIONS": {"PREFIX": "cache/", "MAX_BYTES": 64 << 20}}, "sessions": RAFT}
-SESSION_ENGINE, SESSION_CACHE_ALIAS = "raft_py.django", "sessions"
+SESSION_ENGINE = "raft_py.django"
+SESSION_CACHE_ALIAS = "sessions"
 
 # The rest is as it would be with Redis.
 CELERY_TASK_ACKS_LATE = CELERY_TASK_REJECT_ON_WORKER_LOST = True
