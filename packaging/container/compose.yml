@@ -6,9 +6,13 @@ x-node: &node
   image: raft-server:latest
   restart: unless-stopped
   stop_grace_period: 30s
+  mem_limit: 1536m
   depends_on: { certificates: { condition: service_completed_successfully } }
   environment:
     RAFT_HOST: 0.0.0.0
+    # The store's quota. If you raise it, raise mem_limit: see docs/reference/limits.md#memory.
+    RAFT_MAX_STORE_MIB: 256
+    RAFT_MAX_KEYS: 500000
     RAFT_PEERS: node_0=node-0:12000,node_1=node-1:12000,node_2=node-2:12000
     RAFT_TLS_CA: /certs/ca.crt
     RAFT_TLS_CLIENT_AUTH: "true"

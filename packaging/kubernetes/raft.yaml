@@ -86,6 +86,9 @@ spec:
             - { name: NODE_ID, valueFrom: { fieldRef: { fieldPath: metadata.name } } }
             - { name: RAFT_HOST, value: 0.0.0.0 }
             - { name: RAFT_INSECURE, value: "true" }
+            # The store's quota. If you raise it, raise the memory below: see docs/reference/limits.md#memory.
+            - { name: RAFT_MAX_STORE_MIB, value: "256" }
+            - { name: RAFT_MAX_KEYS, value: "500000" }
             # A Service keeps routing to a terminating pod for a moment.
             - { name: RAFT_DRAIN_DELAY, value: 5s }
             # For the CLI in kubectl exec.
@@ -108,7 +111,8 @@ spec:
             tcpSocket: { port: 12000 }
             periodSeconds: 5
             failureThreshold: 120
-          resources: { requests: { cpu: 500m, memory: 512Mi } }
+          # A member holds the store twice while it catches up from a snapshot.
+          resources: { requests: { cpu: 500m, memory: 1536Mi }, limits: { memory: 1536Mi } }
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
