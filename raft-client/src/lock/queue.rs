@@ -4,6 +4,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use futures_util::future::select;
+pub use raft_core::kv::{leases_named_by, lock_name};
 use tokio::sync::{SemaphorePermit, oneshot};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -274,20 +275,6 @@ pub async fn contenders(
     }
     queue.sort_by_key(|row| row.created);
     Ok((queue, found.revision))
-}
-
-/// The leases that the last part of a contender's key can name. Our clients write the lease in decimal, and
-/// etcd's in signed hexadecimal.
-#[must_use]
-pub fn leases_named_by(id: &str) -> [Option<u64>; 2] {
-    [id.parse().ok(), i64::from_str_radix(id, 16).ok().map(i64::cast_unsigned)]
-}
-
-/// Returns the name of the lock for which a key with this lease contends, if it does.
-#[must_use]
-pub fn lock_name(key: &[u8], lease: LeaseId) -> Option<&str> {
-    let (name, id) = str::from_utf8(key).ok()?.rsplit_once('/')?;
-    leases_named_by(id).contains(&Some(lease.0)).then_some(name)
 }
 
 /// Whether a key is in the queue: it has the lease that its name gives. Python's `_is_contender` and the

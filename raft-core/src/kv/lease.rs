@@ -27,6 +27,7 @@ use super::lease_clock::LeaseClock;
 use super::lease_ids::LeaseIds;
 use super::lease_permissions::AllowedPrefixes;
 use super::lease_timers::LeaseTimers;
+use super::lock_keys::LockKeys;
 use super::request::Request;
 use crate::encoding;
 use crate::hash;
@@ -99,6 +100,8 @@ pub(super) struct Leases {
     pub(super) all: BTreeMap<LeaseId, Lease>,
     /// The keys of all leases. They share the memory of the stored items.
     keys: BTreeSet<(LeaseId, Bytes)>,
+    /// Those of the keys that contend for a lock.
+    pub(super) lock_keys: LockKeys,
     /// The wrapping sum of all leases' digests.
     pub(super) digest: u64,
     /// The number of leases that were made with limits.
@@ -255,12 +258,14 @@ impl Leases {
     }
 
     pub(super) fn attach(&mut self, id: LeaseId, key: Bytes) {
+        self.lock_keys.attach(id, &key);
         // The new item's memory replaces the old one's, which can then be freed.
         self.keys.replace((id, key));
     }
 
     /// Removes a key from its lease. A lease for one key ends with it.
     pub(super) fn detach(&mut self, id: LeaseId, key: Bytes) {
+        self.lock_keys.detach(id, &key);
         self.keys.remove(&(id, key));
         if self.all.get(&id).is_some_and(|lease| lease.is(Lease::FOR_ONE_KEY)) {
             self.remove(id);

@@ -15,6 +15,7 @@ mod lease_ids;
 mod lease_permissions;
 mod lease_timers;
 mod listing;
+mod lock_keys;
 mod min_version;
 mod operation;
 mod quiet_keys;
@@ -39,6 +40,8 @@ pub use keys::{KeyValue, Keys, Listing, ListingContent, Page};
 pub use lease::{LeaseId, MAX_TTL};
 pub(crate) use lease_permissions::{grants_lease, limited, may_use_leases};
 pub use listing::ListingResult;
+#[doc(hidden)]
+pub use lock_keys::{leases_named_by, lock_name};
 pub use operation::{Attach, Effect, Operation, OperationResult, Refusal, Set, WrittenKey};
 pub use quota::{ExceededQuota, KEY_OVERHEAD, Quota};
 pub use request::{Reply, Request, Response};

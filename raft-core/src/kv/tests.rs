@@ -16,6 +16,7 @@ use crate::types::{Level, LogIndex, Time};
 
 mod lease_clock;
 mod lease_ids;
+mod lock_keys;
 mod requests;
 mod work;
 

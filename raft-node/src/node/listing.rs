@@ -9,6 +9,7 @@ use raft_core::kv::{
 use raft_core::types::LogIndex;
 use tokio::task::yield_now;
 
+use super::inbox::{Input, StoreRead};
 use super::{Consistency, ListRequest, Node, ReadOptions, unexpected_response};
 use crate::api::error::RequestError;
 
@@ -37,6 +38,27 @@ impl Node {
         };
         let ((items, _), more, revision) = self.collect(&listing, revision, options, take).await?;
         Ok((Page { count: items.len() as u64, items, more }, revision))
+    }
+
+    /// Runs a function on this node's store, so that it can count or filter keys without copying them. The
+    /// replica's thread does nothing else meanwhile, so the function must be short.
+    ///
+    /// Unlike a query, this neither waits for the leader nor checks the caller's token. It may also see a
+    /// part of a long command, such as the revocation of a lease with many keys.
+    ///
+    /// # Errors
+    /// If the node has stopped or failed, or is overloaded.
+    pub(crate) async fn read_store<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&Store) -> T + Send + Sync + 'static,
+    ) -> Result<T, RequestError> {
+        let response = self.send(|respond| {
+            Input::ReadStore(StoreRead(Box::new(move |store| drop(respond.send(read(store))))))
+        })?;
+        match response.await {
+            Ok(found) => Ok(found),
+            Err(_) => Err(self.lost_read_error().await),
+        }
     }
 
     /// Lists keys and values.

@@ -1,10 +1,10 @@
 //! Lists a page of leases with their first keys, and the locks of all leases.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
+use bytes::Bytes;
 use raft_client::lock::holder::Holder;
-use raft_client::lock::queue::{leases_named_by, lock_name};
-use raft_core::kv::{KeyValue, Keys, LeaseId, LeaseInfo, Listing, ListingContent};
+use raft_core::kv::{KeyValue, Keys, LeaseId, Listing, ListingContent, leases_named_by};
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -90,24 +90,25 @@ struct Contender {
 pub(crate) async fn list_leases(node: &Node, query: &Query) -> Result<LeaseListing, RequestError> {
     let limit = query.limit.unwrap_or(MAX_LEASES).min(MAX_LEASES);
     let mut found =
-        node.list_leases(LeaseId(query.after_lease), limit + 1, true, query.read_options()).await?;
+        node.list_leases(LeaseId(query.after_lease), limit + 1, false, query.read_options()).await?;
     let more = found.len() > limit as usize;
     found.truncate(limit as usize);
     // This node has caught up by now.
     let options = ReadOptions { consistency: Consistency::Stale, ..query.read_options() };
-    let names = find_locks(node, &query.prefix, options).await?;
+    let names = find_locks(node, query.prefix.clone()).await?;
     let more_locks = names.len() > MAX_LOCKS;
     let mut listing = LeaseListing { leases: Vec::new(), locks: Vec::new(), more_locks, more };
     for info in &found {
         let mut keys = Vec::new();
-        for key in info.keys.iter().take(MAX_KEYS_PER_LEASE) {
+        let (first_keys, key_count) = visible_keys(node, info.lease).await?;
+        for key in &first_keys {
             keys.extend(Item::read(node, key, options).await?);
         }
         listing.leases.push(Lease {
             lease: info.lease.0.to_string(),
             ttl_ms: info.ttl_ms,
             remaining_ms: info.remaining_ms,
-            key_count: info.keys.len() as u64,
+            key_count,
             keys,
         });
     }
@@ -117,31 +118,29 @@ pub(crate) async fn list_leases(node: &Node, query: &Query) -> Result<LeaseListi
     Ok(listing)
 }
 
-/// Returns the first lock names with a prefix: at most one more than a response has. It reads all leases, a
-/// page at a time, so that the replica serves other requests in between.
-async fn find_locks(
-    node: &Node,
-    prefix: &str,
-    options: ReadOptions,
-) -> Result<BTreeSet<String>, RequestError> {
-    let mut names = BTreeSet::new();
-    let mut after = LeaseId(0);
-    loop {
-        let page = node.list_leases(after, MAX_LEASES, true, options).await?;
-        let Some(last) = page.last() else { return Ok(names) };
-        after = last.lease;
-        for name in page.iter().flat_map(lock_names).filter(|name| name.starts_with(prefix)) {
-            names.insert(name.to_owned());
-            if names.len() > MAX_LOCKS + 1 {
-                names.pop_last();
-            }
-        }
-    }
+/// Returns the first keys of a lease that the caller may see, and the number of all such keys.
+async fn visible_keys(node: &Node, lease: LeaseId) -> Result<(Vec<Bytes>, u64), RequestError> {
+    let caller = node.authenticated_caller().clone();
+    node.read_store(move |store| {
+        let mut keys = store.lease_keys(lease).filter(|key| caller.sees(key));
+        let first: Vec<Bytes> = keys.by_ref().take(MAX_KEYS_PER_LEASE).cloned().collect();
+        let count = first.len() + keys.count();
+        (first, count as u64)
+    })
+    .await
 }
 
-/// The locks for which a lease contends. A contender's key is `NAME/LEASE_ID`.
-fn lock_names(info: &LeaseInfo) -> impl Iterator<Item = &str> {
-    info.keys.iter().filter_map(|key| lock_name(key, info.lease))
+/// Returns the first lock names with a prefix, in order: at most one more than a response has. It skips a
+/// lock if the caller may see none of its keys.
+async fn find_locks(node: &Node, prefix: String) -> Result<Vec<String>, RequestError> {
+    let caller = node.authenticated_caller().clone();
+    node.read_store(move |store| {
+        let visible = store.lock_keys(&prefix).filter(|(_, key)| caller.sees(key));
+        let mut previous = None;
+        let distinct = visible.filter(|(name, _)| previous.replace(*name) != Some(*name));
+        distinct.take(MAX_LOCKS + 1).map(|(name, _)| name.to_owned()).collect()
+    })
+    .await
 }
 
 /// Finds a lock's holders: the contenders with fewer predecessors than permits. Returns `None` if the lock is
