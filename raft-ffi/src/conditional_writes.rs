@@ -134,8 +134,8 @@ export_for_node_and_client!(
     }
 
     /// Adds `by` to the integer value of a key; a key that is not set counts as 0. Returns RAFT_CONFLICT if
-    /// the key has another value, or if the sum does not fit into an int64_t. The addition is executed only
-    /// once, even if it is retried.
+    /// the key has another value, or if the sum does not fit into an int64_t. The library's own retries add
+    /// only once, but a second call adds again: see "Retries" at the top.
     ///
     /// `timeout_ms`: the timeout of the call; 0 for the node's default. `value` receives the sum, and
     /// `revision` the key's new revision. Each is 0 on failure, and may be NULL.

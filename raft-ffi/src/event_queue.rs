@@ -304,10 +304,10 @@ export_to_c!(
         queue.get()?.begin(Job::Query { on: name_of(&on)?.map(str::to_owned), question: query }, user_data)
     }
 
-    /// Sends a request of the HTTP API. A write is executed only once. The event's value is the response, in
-    /// JSON. Nodes and clients offer the same paths below /api: set, delete, txn, operations such as
-    /// increment, keys, leases, members, transfer, snapshot, tokens, status and why. For others, and for the
-    /// parameters `consistency` and `timeout_ms`, the call returns RAFT_BAD_REQUEST.
+    /// Sends a request of the HTTP API. The library's own retries execute a write only once. The event's
+    /// value is the response, in JSON. Nodes and clients offer the same paths below /api: set, delete, txn,
+    /// operations such as increment, keys, leases, members, transfer, snapshot, tokens, status and why. For
+    /// others, and for the parameters `consistency` and `timeout_ms`, the call returns RAFT_BAD_REQUEST.
     ///
     /// `request`: the method and the path, such as "POST /api/txn" or "GET /api/keys?prefix=jobs/". `json`:
     /// the body, or NULL for none.

@@ -12,8 +12,9 @@ use crate::handle::Handle;
 use crate::out_params::OutParam;
 
 export_for_node_and_client!(
-    /// Executes a transaction: several operations at one revision, which depend on conditions. It is executed
-    /// only once, even if it is retried. raft_client_commit() does the same without JSON.
+    /// Executes a transaction: several operations at one revision, which depend on conditions. The library's
+    /// own retries execute it only once, but a second call executes it again: see "Retries" at the top.
+    /// raft_client_commit() does the same without JSON.
     ///
     /// `json`: the body of POST /api/txn, such as
     /// {"if":[{"key":"a","value":1}],"then":[{"set":{"key":"a","value":2}}],"else":[{"get":{"key":"a"}}]}.

@@ -97,7 +97,8 @@ fn run_async(
 
 export_for_node_and_client!(
     /// Proposes a command of `size` bytes to the cluster's state machine. Returns once the command is durable
-    /// on a quorum and applied. It is applied only once, even if it is retried.
+    /// on a quorum and applied. The library's own retries apply it only once, but a second call applies it
+    /// again: see "Retries" at the top.
     ///
     /// `command` may be NULL if `size` is 0. `timeout_ms`: the timeout of the call; 0 for the node's default.
     /// `*result` receives what `apply` wrote, as bytes, to be freed with raft_value_free(), or NULL on

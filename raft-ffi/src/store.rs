@@ -59,7 +59,7 @@ fn set_value(
 
 export_for_node_and_client!(
     /// Sets a key (1 byte to 4 KiB of UTF-8) to `size` bytes. Returns once the write is durable on a quorum
-    /// and applied. The write is executed only once, even if it is retried, also on other nodes.
+    /// and applied. The library's own retries execute the write only once: see "Retries" at the top.
     ///
     /// `data` may be NULL if `size` is 0. `timeout_ms`: the timeout of the call; 0 for the node's default.
     /// `revision` receives the key's new revision, or 0 on failure; may be NULL.
@@ -145,8 +145,8 @@ export_for_node_and_client!(
         Ok(())
     }
 
-    /// Deletes a key. Returns once the deletion is durable on a quorum and applied. It is executed only once,
-    /// even if it is retried. Returns RAFT_OK also if the key was not set.
+    /// Deletes a key. Returns once the deletion is durable on a quorum and applied. The library's own retries
+    /// execute it only once. Returns RAFT_OK also if the key was not set.
     ///
     /// `timeout_ms`: the timeout of the call; 0 for the node's default. `deleted` receives whether the key
     /// was set before; may be NULL. `revision` receives the revision of the deletion; may be NULL.

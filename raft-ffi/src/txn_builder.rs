@@ -295,8 +295,8 @@ export_to_c!(
         txn.get()?.change(|draft| Ok(Draft { is_in_else: true, ..draft }))
     }
 
-    /// Executes a transaction atomically, and only once even if the library retries it. It may be committed
-    /// again.
+    /// Executes a transaction atomically, and only once even if the library retries it. You may commit the
+    /// same transaction again, which executes it again.
     ///
     /// `timeout_ms`: the timeout of the call; 0 for the client's default. `*result` receives the result, or
     /// NULL on failure. Its field `succeeded` tells whether the conditions held: the call returns RAFT_OK in

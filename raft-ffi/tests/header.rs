@@ -19,6 +19,11 @@ const PREAMBLE: &str = "\
  * Errors: most functions return a raft_status. If that is not RAFT_OK, raft_last_error_message() returns the
  * reason, and every out-parameter has a safe value: NULL, 0 or false.
  *
+ * Retries: until its timeout, a call retries by itself, also on other nodes. These retries never execute a
+ * write twice. But each call is a new write. If a call fails and raft_status_maybe_happened() is true, the
+ * write may have been executed, and calling again may execute it a second time. To wait through an outage,
+ * make one call with a long timeout instead of calling in a loop.
+ *
  * Memory: free every object that you receive through an out-parameter, with the function for its type:
  * raft_client_free(), raft_value_free(), raft_result_free(), raft_string_free() for a char *, and likewise
  * for all the other types. Freeing NULL does nothing. Never free a const char * that a function returns: it

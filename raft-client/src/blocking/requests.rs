@@ -15,7 +15,7 @@ const MEMBERS: Request<'_> = Request::Get { path: "/api/members" };
 /// Executes requests in JSON.
 #[doc(hidden)]
 pub trait Requests {
-    /// Sends a request and returns the response. A write happens once, even if it has to be sent again.
+    /// Sends a request and returns the response. The library's own retries apply a write only once.
     ///
     /// # Errors
     /// See [`FailureCode`]. With `ConditionFailed`, [`Failure::current`] has the key as it is.

@@ -57,10 +57,13 @@ pub use watch::normalize_deletions;
 /// The store of a cluster, from the `store()` of a client or a node. Clones are cheap. It needs a tokio
 /// runtime; `blocking::BlockingStore` needs none.
 ///
-/// Reads are linearizable by default. Each write is applied once, even across leader changes.
+/// Reads are linearizable by default. Until its timeout, a call retries by itself, and these retries apply a
+/// write only once, even across leader changes.
 ///
 /// # Errors
 /// Every method fails with a [`Failure`]. A failed write had no effect, unless [`Failure::maybe_happened`].
+/// In that case, calling again may apply the write a second time. To wait through an outage, make one call
+/// [with a long timeout](Store::with_timeout) instead of calling in a loop.
 ///
 /// # Cancel safety
 /// Any future may be dropped, as in `select!`. A cancelled write is applied once or not at all. A cancelled

@@ -142,7 +142,7 @@ impl Node {
 
     /// Superseded by [`BlockingStore::propose`](super::BlockingStore::propose).
     /// Proposes a command to the state machine that the cluster was founded with, and returns its answer. The
-    /// command is applied only once, even if it has to be sent several times.
+    /// node's own retries apply the command only once.
     #[doc(hidden)]
     pub fn propose(&self, command: Bytes, call: Call<'_>) -> Result<Bytes, Failure> {
         self.propose_on(None, command, call)

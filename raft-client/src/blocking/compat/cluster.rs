@@ -75,7 +75,7 @@ impl Cluster for Client {
 impl Client {
     /// Superseded by [`BlockingStore::propose`](super::BlockingStore::propose).
     /// Proposes a command to the state machine that the cluster was founded with, and returns its result. The
-    /// command is applied only once, even if it has to be sent several times.
+    /// client's own retries apply the command only once.
     #[doc(hidden)]
     pub fn propose(&self, command: Bytes, call: Call<'_>) -> Result<Bytes, Failure> {
         self.propose_on(None, command, call)

@@ -8,8 +8,8 @@ use crate::blocking::{Call, Client, Deleted, Failure, Item, Value, WatchRequest,
 /// Operations on the replicated store, through a node or a client.
 #[doc(hidden)]
 pub trait Store {
-    /// Sets a key. Returns once a majority has the write on disk and it is applied. If the write is sent
-    /// again because a response was lost, it is still applied only once.
+    /// Sets a key. Returns once a majority has the write on disk and it is applied. If the library sends the
+    /// write again because a response was lost, it is still applied only once.
     ///
     /// # Errors
     /// See [`FailureCode`]. The write may have happened only if [`Failure::maybe_happened`] says so.

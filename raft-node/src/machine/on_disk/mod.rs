@@ -35,7 +35,10 @@ pub type CopyTask = Box<dyn FnOnce() -> Result<(), String> + Send>;
 /// the directory is only a cache, and may be deleted while the node is stopped.
 ///
 /// Every call, and the task of `copy`, runs in the context of a tokio runtime, so it can wait for an async
-/// library with `Handle::current().block_on`. That is the runtime in which the node was started, if any.
+/// library with `Handle::current().block_on`. That is the runtime in which the node was started, if any. A
+/// single-threaded runtime drives its timers and I/O only while a thread is inside its `Runtime::block_on`.
+/// Keep a thread there until the node has stopped, or use a multi-threaded runtime: otherwise such a wait
+/// never ends.
 ///
 /// A node without a data directory uses a temporary directory, and keeps its snapshots in memory.
 ///
@@ -147,6 +150,9 @@ pub trait OnDisk: Send + 'static {
     ///
     /// The task runs on another thread, while commands and queries continue. `save` and `close` wait for it.
     /// If it fails, the node keeps its log, and retries at the next snapshot.
+    ///
+    /// A snapshot needs free disk space of twice the state's size, because the node packs this copy into a
+    /// snapshot file before it deletes the copy.
     fn copy(&mut self, folder: PathBuf) -> CopyTask;
 
     /// As [`OnDisk::copy`], for a snapshot that the replicas compare.
@@ -162,8 +168,12 @@ pub trait OnDisk: Send + 'static {
     /// `raft-server client repair-object` works. With `None`, this replica is not compared.
     ///
     /// Equal data must give the same hash on every node. So hash the records in a fixed order, and leave out
-    /// the mark and the layout of the files. Do not use `DefaultHasher`, which can change with the compiler.
-    /// To change what is hashed, or how, raise the version.
+    /// the mark and the layout of the files, which differ between nodes. Otherwise the nodes report that
+    /// intact replicas differ, and a repair replaces them. Do not use `DefaultHasher`, which can change with
+    /// the compiler. To change what is hashed, or how, raise the version.
+    ///
+    /// The nodes compare these hashes only at the next snapshot. After you deploy a change of `apply`, run
+    /// `raft-server client snapshot` to compare the replicas.
     fn digest_of_copy(&self) -> Option<u64> {
         None
     }
