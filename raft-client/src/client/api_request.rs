@@ -87,8 +87,9 @@ impl ApiRequest<'_> {
             && self.target.split(['?', '&']).skip(1).any(|it| it == "consistency=stale")
     }
 
-    /// Whether it may use a multiplexed connection. The response must be short too, or the others would wait
-    /// for it. Stale gets and queries must not wait for calls that need a leader.
+    /// Whether it may use a multiplexed connection. Both the request and its response must be short, or the
+    /// connection's other calls would wait for them. Stale gets and queries use their own connections, so
+    /// that they never wait behind calls that need a leader.
     pub(super) fn may_multiplex(&self) -> bool {
         let is_short = match self.idempotency {
             None => {

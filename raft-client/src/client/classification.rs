@@ -58,8 +58,8 @@ impl Problem {
     }
 }
 
-/// Whether an error is the outcome of a write, and so of all its attempts: the cluster remembers it under the
-/// write's number.
+/// Whether an error is the result of executing the write, such as a failed condition. The cluster remembers
+/// such a result, and gives it to every retry. So it proves that no other attempt of the write had an effect.
 pub(super) fn is_outcome(error: &ClientError, request: &ApiRequest<'_>) -> bool {
     let is_remembered = match error {
         ClientError::ConditionFailed { .. } => true,

@@ -35,12 +35,13 @@ const LOG_TARGET: &str = "raft_node::client::connection";
 
 /// The largest response that the client accepts: several pages of the store.
 pub(super) const MAX_RESPONSE_BYTES: usize = 256 << 20;
-/// After this time, all addresses of a host have been tried.
+/// If a host has several addresses, the client begins to connect to all of them within this time.
 const ALL_ADDRESSES_TRIED_AFTER: Duration = Duration::from_millis(500);
 /// The time limit for connecting, so that the client can try other endpoints.
 pub(super) const DIAL_TIMEOUT: Duration = Duration::from_secs(2);
 const HANDSHAKE_TIMED_OUT: &str = "cannot connect: timed out in the TLS handshake";
-/// A node receives a body of up to this size before it responds, even with an error.
+/// If a request's body has at most this size, a node reads all of it before it responds, even with an error.
+/// The connection can then be used again.
 const MAX_AWAITED_BODY_BYTES: usize = 64 << 10;
 
 pub(super) const JSON: &str = "application/json";
@@ -62,8 +63,8 @@ pub(super) struct Http1Connection {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum CloseMode {
     Close,
-    /// The node stops its response at once. After a close, it would keep a watch for seconds, because a
-    /// client may close its sending side and still listen.
+    /// A TCP reset, after which the node stops its response at once. After an ordinary close, it would keep a
+    /// watch open for seconds, because a client may close its sending side and still listen.
     Reset,
 }
 
@@ -114,14 +115,15 @@ pub(super) struct Endpoint {
     host: String,
     port: u16,
     host_header: HeaderValue,
-    /// Requests have the first one. If the node refuses it, [`Endpoint::exchange`] tries the next.
+    /// The access tokens. Requests carry the first one. If the node refuses it, [`Endpoint::exchange`] tries
+    /// the next.
     pub(super) tokens: Vec<Token>,
     connector: Connector,
     backoff: HandshakeBackoff,
     pub(super) pools: Pools,
     pub(super) watches: WatchConnections,
-    /// Why the node did not accept the client's certificate. The alert may arrive before or after the first
-    /// request.
+    /// Why the node did not accept the client's certificate. The node's TLS alert may arrive before or after
+    /// the first request.
     refusal: Arc<Mutex<Option<String>>>,
     pub(super) liveness: Liveness,
 }
@@ -264,8 +266,9 @@ impl Endpoint {
         loop {
             let response = self.send(&mut sender, request.to_request(deadline), token, deadline).await?;
             let response = read(response, &self.address, deadline).await?;
-            // An error other than a failed condition may precede the end of a large body. hyper would queue
-            // the next request behind the rest, for which the node waits only a few seconds.
+            // A node may reject a request before it has read all of a large body, except for a failed
+            // condition (412). Do not reuse such a connection: hyper would queue the next request behind the
+            // rest of the body, and the node waits only a few seconds for that rest.
             if response.status < 300 || response.status == 412 || request.body.len() <= MAX_AWAITED_BODY_BYTES
             {
                 self.pools.put(sender);

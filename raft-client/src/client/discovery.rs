@@ -1,5 +1,5 @@
-//! Discovers the members and the leader. A client with one endpoint does not, because that may be a load
-//! balancer.
+//! Discovers the members and the leader. A client that was given only one endpoint skips discovery, because
+//! that endpoint may be a load balancer.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -23,7 +23,7 @@ const FIRST_DISCOVERY_TIMEOUT: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Default)]
 pub(super) struct Discovery {
-    /// When to run the next one.
+    /// When to run the next discovery.
     next: Mutex<Option<Instant>>,
     first: SingleFlight<()>,
     is_first_done: AtomicBool,
@@ -82,7 +82,8 @@ impl Endpoints {
         self.given.len() > 1
     }
 
-    /// Adds the members that a watch has reported. It may be behind, so only discovery removes others.
+    /// Adds the members that a watch has reported. The watch's node may be behind, so this removes no
+    /// endpoint: only discovery does.
     pub(super) fn add_members(&self, members: &[String]) {
         let known = self.all();
         let others = known.iter().map(|endpoint| &endpoint.address).filter(|known| !members.contains(known));

@@ -44,8 +44,9 @@ impl Client {
         self.download(&ApiRequest::report("/api/recording"), "/livez").await
     }
 
-    /// Starts a download from the first endpoint that accepts the request. A node may take long to prepare
-    /// its response, so the next one is tried too only once a request for `check` fails there.
+    /// Starts a download from the first endpoint that accepts the request. A healthy node may take long to
+    /// prepare its response, so a delay is no reason to try another. Instead, this polls the path `check` at
+    /// the node, and also tries the next endpoint once that fails.
     pub(super) async fn download(
         &self,
         request: &ApiRequest<'_>,
@@ -57,7 +58,8 @@ impl Client {
         if let [only] = &endpoints[..]
             && only.has_several_addresses(Instant::now() + CHECK_TIMEOUT).await
         {
-            // Ignore the result: the failover of this call puts the addresses that fail the check last.
+            // This request is sent only for its side effect: the endpoint remembers which of its addresses
+            // have failed, and the download tries those last.
             let _ = self.with_timeout(self.timeout.min(3 * CHECK_TIMEOUT)).document(check).await;
         }
         let mut untried = endpoints.iter();

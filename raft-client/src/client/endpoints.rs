@@ -15,8 +15,8 @@ use crate::client::Token;
 use crate::network::tls::Connector;
 use crate::system::background::Spawner;
 
-/// How long the client uses a longer hedge delay after a stalled endpoint has responded, so that a slow
-/// cluster does not get every request several times.
+/// How long the client considers the cluster slow. Meanwhile it hedges later, so that the cluster does not
+/// get every request several times.
 const SLOW_CLUSTER_PERIOD: Duration = Duration::from_secs(10);
 
 /// The endpoints, and which of them to try first.
@@ -27,7 +27,7 @@ pub(super) struct Endpoints {
     /// Other members of the cluster, as reported by a node. They let the client continue when all the given
     /// endpoints have left the cluster.
     learned: RwLock<Vec<Arc<Endpoint>>>,
-    /// How to connect to those.
+    /// How to connect to the learned endpoints.
     pub(super) connector: Connector,
     /// The tokens for endpoints that have none of their own.
     tokens: Vec<Token>,
@@ -136,12 +136,13 @@ impl Endpoints {
         self.all().iter().position(|endpoint| endpoint.address == address)
     }
 
-    /// Whether a stalled endpoint has responded recently.
+    /// Whether [`Endpoints::mark_cluster_slow`] was called recently.
     pub(super) fn is_cluster_slow(&self) -> bool {
         self.slow_until.lock().is_some_and(|until| Instant::now() < until)
     }
 
-    /// Records that a stalled endpoint has responded.
+    /// Records that a hedged call got its response from an earlier attempt after all. The other endpoints
+    /// were no faster, so the whole cluster is probably slow, and hedging only adds to its load.
     pub(super) fn mark_cluster_slow(&self) {
         *self.slow_until.lock() = Some(Instant::now() + SLOW_CLUSTER_PERIOD);
     }

@@ -182,7 +182,8 @@ impl Client {
     pub async fn diagnose(&self) -> Result<(Explanation, Verdict), ClientError> {
         let began = Instant::now();
         let first: Explanation = self.report(WHY_PATH).await?;
-        // Three rounds of requests follow.
+        // Divide the remaining time among three rounds of requests: for the status of the endpoints, for that
+        // of the other members, and for the explanations.
         let per_round = self.timeout.saturating_sub(began.elapsed()) / 3;
         let client = self.with_timeout(per_round.min(OTHER_NODES_TIMEOUT));
         let cluster = client.cluster_status().await;

@@ -39,7 +39,9 @@ impl Endpoints {
             let preferred = LocalEndpoint::POSITION;
             let call = FailoverCall { endpoints: self, preferred, local: Some(local), request, retry };
             match Box::pin(call.run_locally(local)).await {
-                // The node may not have reached the revision of a listing that began at the leader.
+                // A later page of a listing asks for the revision of the first page, which may have come from
+                // the leader. A follower that has not reached that revision responds with 400, so send the
+                // request to the leader.
                 Err(ClientError::Problem { status: 400, .. }) => {}
                 done => return done,
             }
@@ -60,7 +62,8 @@ struct FailoverCall<'a> {
     endpoints: &'a Endpoints,
     /// The endpoint to try first.
     preferred: usize,
-    /// Set if that is the local endpoint. The call then does not affect where calls for the leader go.
+    /// Set if the call begins at the node on this host. Such a call does not change the client's preferred
+    /// endpoint, which should remain the leader.
     local: Option<&'a LocalEndpoint>,
     request: &'a ApiRequest<'a>,
     retry: &'a RetryState,
@@ -93,8 +96,9 @@ impl FailoverCall<'_> {
         Box::pin(self.fail_over(position, position + 1, stalled)).await
     }
 
-    /// As [`FailoverCall::run`], but hedges without a health check. A healthy node also holds stale reads,
-    /// while an object replays its log.
+    /// As [`FailoverCall::run`], for a read that begins at the node on this host. It hedges after a fixed
+    /// delay, without waiting for a health check to fail. A node can pass that check and still delay even
+    /// stale reads, for example while an object replays its log.
     async fn run_locally(&self, local: &LocalEndpoint) -> Result<CallOutcome, ClientError> {
         if self.request.is_stale_read() {
             return self.hedge_after(self.retry.hedge_delay / 2).await;
@@ -155,7 +159,8 @@ impl FailoverCall<'_> {
                 return done;
             }
         }
-        // Timers fire up to a millisecond late. Those of the attempts record why they have failed.
+        // The deadline has passed, but timers fire up to a millisecond late. Wait until the attempts have
+        // noticed their own timeouts, so that the error can say why each endpoint has failed.
         let done = self.wait(&mut attempts, None, retry.deadline).await;
         done.unwrap_or_else(|| Err(retry.expired(self.request.idempotency.is_some())))
     }
@@ -194,7 +199,7 @@ impl FailoverCall<'_> {
         }
     }
 
-    /// Returns the result of the call if this attempt settles it.
+    /// Returns the result of the call if this attempt decides it, or `None` if the call has to continue.
     fn settle(&self, position: usize, attempt: AttemptOutcome) -> Option<Result<CallOutcome, ClientError>> {
         let FailoverCall { endpoints, preferred, local, request, retry } = *self;
         let has_failed_over = position != preferred % retry.endpoints.len();
@@ -251,13 +256,15 @@ impl FailoverCall<'_> {
                 let late = pin!(sleep(retry.hedge_delay));
                 with_stall_callback(connection, late, || retry.mark_stalled()).await
             };
-            // After a slow handshake, the call is hedged already. A health check or an early timeout would
-            // only cause further handshakes.
+            // If the TLS handshake was slow, the node is probably overloaded, and the call is hedged already.
+            // A health check, or a retry after an early timeout, would need another handshake. So skip the
+            // check, and give the request more time.
             let was_slow = endpoint.has_tls() && Instant::now() >= end.min(began + retry.hedge_delay);
             if was_slow && connection.is_ok() {
                 end = end.max(retry.deadline.min(Instant::now() + DIAL_TIMEOUT));
             }
-            // If this request is what ends the connection, it does so only once.
+            // This request may itself be the reason why a shared connection closes. So a retry gets a
+            // connection of its own, where it cannot interrupt other calls again.
             may_multiplex = false;
             let peer = connection.as_ref().ok().and_then(Connection::peer);
             let result = match connection {
@@ -304,8 +311,10 @@ impl FailoverCall<'_> {
         }
     }
 
-    /// Sends a request that cannot be hedged, unless the node would hold it for lack of a leader. Returns
-    /// `None` if another attempt may have had an effect.
+    /// Sends a request that must not arrive twice, and therefore cannot be hedged. A node without a leader
+    /// would keep it waiting, so if the call has other endpoints to try, this checks the node's health first,
+    /// and returns a `no_leader` response without sending the request. Returns `None`, also without sending
+    /// it, if another attempt may have had an effect.
     async fn exchange_once(
         &self,
         endpoint: &Arc<Endpoint>,

@@ -8,7 +8,8 @@ use tokio::time::{Instant, sleep_until};
 
 use super::retry_state::with_jitter;
 
-/// A handshake that had less time may have timed out only because the node is distant.
+/// A timeout counts as a sign of overload only if the handshake had this much time. With less, the node may
+/// just be distant.
 const MIN_CONCLUSIVE_WAIT: Duration = Duration::from_millis(750);
 const MIN_DELAY: Duration = Duration::from_millis(500);
 const MAX_DELAY: Duration = Duration::from_secs(2);
@@ -23,7 +24,8 @@ impl HandshakeBackoff {
         sleep_until(end).await;
     }
 
-    /// Records the timeout of a handshake. Those that began before the end of the last delay count as one.
+    /// Records the timeout of a handshake. Handshakes that began before the end of the last delay do not
+    /// lengthen it, so concurrent timeouts count as one.
     pub(super) fn record_timeout(&self, began: Instant) {
         let mut last = self.0.lock();
         if began.elapsed() >= MIN_CONCLUSIVE_WAIT && last.is_none_or(|(_, end)| end <= began) {

@@ -9,7 +9,8 @@ use crate::system::unix_micros;
 
 /// How many short requests measure a member's clock. The first also opens the connection.
 const CLOCK_SAMPLES: usize = 4;
-/// Smaller changes of the origin are ignored, so that the times of past events stay stable.
+/// The estimate of a member's [`ClockOrigin`] is not updated for smaller changes than this, so that the times
+/// of past events stay stable.
 const MIN_ORIGIN_CHANGE_US: u64 = 250;
 
 /// A member's event history, or why it is unavailable.

@@ -54,8 +54,8 @@ pub(super) async fn with_stall_callback<T>(
 
 impl Endpoint {
     /// Returns once the node at `peer` cannot serve requests: its process or its disk hangs, the network
-    /// loses everything, or it has no leader. Never returns while it is only slow. The first check takes this
-    /// long at most.
+    /// loses everything, or it has no leader. Never returns while it is only slow. `limit` is the timeout of
+    /// the first health check. Later checks get more time.
     pub(super) async fn wait_until_unhealthy(
         self: &Arc<Self>,
         background: &Spawner,
@@ -66,7 +66,8 @@ impl Endpoint {
         loop {
             had_leader = match self.health(background, peer, limit).await {
                 NodeHealth::Responsive => true,
-                // An election usually ends before the next check.
+                // Tolerate one check without a leader, because an election usually ends before the next
+                // check.
                 NodeHealth::NoLeader(_) if had_leader => false,
                 NodeHealth::NoLeader(_) | NodeHealth::Unresponsive => return,
             };

@@ -4,6 +4,12 @@
 //! Without a response it tries the others in turn, until the call's deadline. Reads are safe to retry. Writes
 //! have numbers in a session that the cluster stores (dissertation §6.3). So if a response is lost and the
 //! client retries the write, it still happens only once.
+//!
+//! The comments in this module use these terms. A *call* is what the program asks for, and an *attempt* sends
+//! the call's request to one endpoint. An attempt *stalls* if its endpoint is slow to connect, or fails a
+//! health check while the attempt waits. The client then *hedges* the call: it begins an attempt at another
+//! endpoint, keeps the first one running, and takes the first response. *Discovery* asks a node for the
+//! members and the leader.
 
 mod access_token;
 pub(crate) mod administration;
@@ -214,8 +220,9 @@ struct Shared {
 }
 
 impl Client {
-    /// Creates a client without connecting to anything. The environment has its credentials: it uses TLS if
-    /// `RAFT_TLS_CA` is set, and sends the token in `RAFT_TOKEN` or in the file `RAFT_TOKEN_FILE`.
+    /// Creates a client without connecting to anything. It reads its credentials from the environment: it
+    /// uses TLS if `RAFT_TLS_CA` is set, and sends the token in `RAFT_TOKEN` or in the file
+    /// `RAFT_TOKEN_FILE`.
     ///
     /// # Errors
     /// `InvalidInput` if there is no endpoint, if one is not `HOST:PORT`, if the timeout is zero, or if a
@@ -250,7 +257,8 @@ impl Client {
         Client::over(config, connector, token.into_iter().collect())
     }
 
-    /// Creates a client that uses these connections. If a node refuses one of the tokens, it gets the next.
+    /// Creates a client that opens its connections with `connector`. If a node refuses one of the tokens, the
+    /// client tries the next.
     #[doc(hidden)]
     pub fn over(
         config: ClientConfig,
@@ -266,7 +274,8 @@ impl Client {
         Ok(Client { shared, timeout, consistency })
     }
 
-    /// Returns a client that asks only one of this client's endpoints, and in the same way.
+    /// Returns a client that asks only one of this client's endpoints, with the same credentials, timeout and
+    /// consistency.
     ///
     /// # Errors
     /// `InvalidInput` if the client has no such endpoint.
@@ -373,8 +382,8 @@ impl Client {
         Ok(self.send(&ApiRequest::new(Method::POST, target, Some(BYTES), query)).await?.body)
     }
 
-    /// Sends a request of the HTTP API in JSON, and returns the response. A write happens once, even if it
-    /// has to be sent again. The client does not retry an operator's request if that could do harm.
+    /// Sends a request of the HTTP API in JSON, and returns the response. The client's own retries apply a
+    /// write only once. The client does not retry an operator's request if that could do harm.
     pub(crate) async fn send_request(&self, request: Request<'_>) -> Result<String, ClientError> {
         let (method, path, json) = request.parts();
         let target = wire::target(path)?;

@@ -26,9 +26,10 @@ const MAX_SEND_BATCH: usize = 1024;
 const READ_BUFFER_SIZE: usize = 64 << 10;
 /// The read buffer grows if it has less free capacity.
 const MIN_READ_CAPACITY: usize = 4 << 10;
-/// How many responses are delivered before their callers get to run, so that the node can work on their next
-/// requests while the rest are delivered. The number doubles until no response waits, because other tasks of
-/// the program may run in between.
+/// How many responses the connection's task delivers before it yields. Their callers can then send their next
+/// requests, on which the node works while the other responses are delivered. But each yield also lets the
+/// program's other tasks run, which may take long. So the number doubles after each yield, until no response
+/// waits.
 const INITIAL_DELIVERY_BATCH: usize = 8;
 /// The maximum number of headers in the upgrade response, as in the responses that hyper parses.
 const MAX_HEADERS: usize = 100;
@@ -140,7 +141,8 @@ struct ConnectionDriver {
     waiting: HashMap<u64, PendingCall>,
     /// The number of the last call.
     last: u64,
-    /// Whether the other tasks that could run have run, so that their calls are written together.
+    /// Whether this task has yielded since it took calls from the queue. It yields once, so that other tasks
+    /// can add their calls to the same write.
     has_waited: bool,
 }
 

@@ -1,7 +1,8 @@
 //! The connections of calls to a node.
 //!
-//! Each runtime has a pool of its own. So a call needs no second thread, and uses no connection of a runtime
-//! that may be idle, blocked or gone.
+//! A connection works only while the tokio runtime that opened it is running, and a program may call from
+//! several runtimes. So each runtime has a pool of its own: a call never depends on another thread, or on a
+//! runtime that may be idle, blocked or gone.
 
 use std::io;
 use std::net::SocketAddr;
@@ -28,9 +29,10 @@ const UPGRADE_TIMEOUT: Duration = Duration::from_millis(500);
 /// An address that has not completed the upgrade after this time is avoided. Calls then fail over shortly
 /// after.
 const UPGRADE_STALL_TIMEOUT: Duration = Duration::from_millis(200);
-/// How long each call or watch has a connection of its own after a node did not upgrade a connection.
+/// How long to wait before asking a node again that did not upgrade a connection to a multiplexed one.
+/// Meanwhile, each call or watch has a connection of its own.
 pub(super) const UPGRADE_RETRY_DELAY: Duration = Duration::from_secs(10);
-/// The same after a failure to connect.
+/// How long to wait before trying to open a multiplexed connection again, after a failure to connect.
 const RECONNECT_DELAY: Duration = Duration::from_millis(100);
 
 /// The pools of all runtimes.
@@ -42,8 +44,8 @@ pub(super) struct Pools(Mutex<Vec<Arc<Pool>>>);
 pub(super) struct Pool {
     runtime: Id,
     idle: Mutex<Vec<Http1Connection>>,
-    /// One for the store, and one for objects. A node limits the concurrent calls of each connection, and a
-    /// slow object must not fill the store's.
+    /// One multiplexed connection for the store, and one for objects. A node limits the concurrent calls of
+    /// each connection, and calls to a slow object must not use up the limit for calls to the store.
     multiplexed: [SingleFlight<Upgrade>; 2],
     /// The calls in flight.
     calls: AtomicUsize,
@@ -164,9 +166,11 @@ impl Endpoint {
         };
         let delay = match timeout_at(deadline, opening).await {
             Ok(Ok(Some(connection))) => return Upgrade::Open(connection),
-            // The call finds out itself why there is no connection.
+            // The error can be dropped: the call next opens a connection of its own, and reports why that
+            // fails.
             Ok(Err(_)) => RECONNECT_DELAY,
-            // The runtime was idle or blocked, so this says nothing about the node.
+            // The timeout was noticed long after the deadline, so this runtime was idle or blocked. The node
+            // may well have responded in time.
             Err(_) if deadline.elapsed() > UPGRADE_STALL_TIMEOUT => Duration::ZERO,
             Ok(Ok(None)) | Err(_) => UPGRADE_RETRY_DELAY,
         };

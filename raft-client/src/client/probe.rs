@@ -30,7 +30,8 @@ pub struct ProbeError {
 }
 
 impl Probe {
-    /// Parses `HOST:PORT` without connecting. If the node refuses one of the tokens, it gets the next.
+    /// Parses `HOST:PORT` without connecting. If the node refuses one of the tokens, the probe tries the
+    /// next.
     ///
     /// # Errors
     /// `InvalidInput`.

@@ -17,12 +17,13 @@ use crate::system::in_flight::InFlightGuard;
 
 /// An attempt gets at least this much time, if there is as much left.
 const MIN_ATTEMPT_TIMEOUT: Duration = Duration::from_millis(500);
-/// The timeout of a shorter attempt does not replace an earlier, more informative error of the endpoint.
+/// If an attempt had less time than this, its timeout says little about the endpoint. The call's error then
+/// reports the endpoint's earlier failure instead.
 const MIN_CONCLUSIVE_ATTEMPT: Duration = Duration::from_millis(500);
-/// The bounds of the hedge delay. It is shorter for short timeouts, so that all endpoints are tried in the
-/// first half.
+/// The bounds of the hedge delay. Within them, the delay is chosen so that a call tries all endpoints in the
+/// first half of its timeout.
 const HEDGE_DELAYS: RangeInclusive<Duration> = Duration::from_millis(50)..=Duration::from_millis(250);
-/// The hedge delay after a stalled endpoint has responded.
+/// The hedge delay while the whole cluster seems slow: see [`Endpoints::mark_cluster_slow`].
 const SLOW_CLUSTER_HEDGE_DELAY: Duration = Duration::from_secs(1);
 /// The longest pause between rounds of attempts.
 const MAX_BACKOFF: Duration = Duration::from_millis(500);
@@ -60,7 +61,7 @@ struct AttemptLog {
 /// What a call knows about an endpoint.
 #[derive(Clone, Debug, Default)]
 struct EndpointAttempts {
-    /// The attempts that wait for it.
+    /// The number of attempts that are waiting for this endpoint.
     waiting: usize,
     /// Whether a response came from something other than a node.
     is_not_a_node: bool,
@@ -137,7 +138,8 @@ impl RetryState {
         Instant::now() + (left / 2).max(MIN_ATTEMPT_TIMEOUT.min(left))
     }
 
-    /// Whether another attempt may begin there: no more than the host has addresses wait for an endpoint.
+    /// Whether another attempt may begin at this endpoint. A call may have one waiting attempt for each IP
+    /// address of the endpoint's host, because each address can be another node.
     pub(super) fn has_capacity(&self, position: usize) -> bool {
         self.log.lock().endpoints[position].waiting < self.endpoints[position].addresses()
     }
@@ -168,8 +170,8 @@ impl RetryState {
         log.endpoints.iter().all(|attempts| attempts.is_not_a_node)
     }
 
-    /// Records whether the object stays halted at this endpoint. Returns whether it does at all that the
-    /// call can reach.
+    /// Records whether the call's object is halted at this endpoint, with no prospect of healing. Returns
+    /// true if it is halted at every endpoint that the call can reach, so that retrying is pointless.
     pub(super) fn mark_halted(&self, position: usize, is_halted: bool) -> bool {
         let mut log = self.log.lock();
         log.endpoints[position].is_halted = is_halted;
@@ -187,7 +189,8 @@ impl RetryState {
         self.endpoints.len() > 1 || endpoint.addresses() > 1
     }
 
-    /// Returns once the node at `peer` cannot serve the call, and it helps to try another address.
+    /// Returns once the node at `peer` fails its health checks, so that the call should be hedged. Never
+    /// returns if `peer` is `None`, or if the call has no other endpoint or address to try.
     pub(super) async fn hangs(
         &self,
         background: &Spawner,

@@ -14,7 +14,7 @@ use tokio::time::sleep;
 use crate::system::background::Spawner;
 use crate::system::single_flight::SingleFlight;
 
-/// A session can be opened in this time, unless the cluster has no leader.
+/// Enough time to open a session, unless the cluster has no leader.
 pub(super) const OPEN_SESSION_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The operating system has no random numbers, which the session's name needs.
@@ -76,7 +76,9 @@ impl Sessions {
                 background.spawn(async move {
                     let opened = tokio::select! {
                         opened = opening => opened,
-                        // If the write is cancelled, later ones need the session, but not its long timeout.
+                        // If the write that started this is cancelled, continue, because later writes need
+                        // the session too. But limit the time: the cancelled write's timeout may be much
+                        // longer than theirs.
                         () = async { report.closed().await; sleep(OPEN_SESSION_TIMEOUT).await } => return,
                     };
                     match opened {
@@ -127,7 +129,9 @@ impl Session {
 }
 
 impl SequenceState {
-    /// False if so many numbers follow one in use that the cluster would not remember its response.
+    /// Whether the session can number another write. The cluster remembers the responses to a session's last
+    /// `MAX_ANSWERS` numbers, and the oldest write in flight must stay among them, so that its retry gets the
+    /// same response.
     fn has_capacity(&self) -> bool {
         self.open.first().is_none_or(|oldest| self.last + 1 - oldest < MAX_ANSWERS as u64)
     }

@@ -30,10 +30,11 @@ const HEARTBEAT_GRACE: Duration = Duration::from_secs(1);
 pub(super) const IDLE_TIMEOUT: Duration = WATCH_HEARTBEAT_INTERVAL.saturating_add(HEARTBEAT_GRACE);
 /// How often a watcher discovers the members. Nodes before release 0.6.0 do not report their changes.
 const DISCOVERY_INTERVAL: Duration = Duration::from_secs(30);
-/// How long to wait for what should have arrived already.
+/// How long to wait for data that has probably arrived already, but that the runtime has not read yet.
 const READ_GRACE: Duration = Duration::from_millis(100);
-/// The time limits of the first attempts, if there are other endpoints or addresses. They double each round.
-/// With a short limit for all they are shorter, so that all endpoints have been tried in the first half.
+/// The time limits of the first attempts, if there are other endpoints or addresses. Within these bounds, the
+/// limit is chosen so that all endpoints are tried in the first half of the watch's timeout. It doubles in
+/// each further round.
 const FIRST_ATTEMPT_TIMEOUTS: RangeInclusive<Duration> =
     Duration::from_millis(100)..=Duration::from_millis(500);
 
@@ -42,10 +43,12 @@ const FIRST_ATTEMPT_TIMEOUTS: RangeInclusive<Duration> =
 pub struct Watcher {
     /// `None` while `connecting` has it.
     state: Option<WatchState>,
-    /// Outlives a cancelled call, with its deadlines and its backoff. The mutex only makes it `Sync`.
+    /// The reconnection in progress. It is stored here so that it keeps its deadlines and its backoff if the
+    /// caller cancels [`Watcher::next`] and calls it again. The mutex only makes the watcher `Sync`.
     connecting: Mutex<Option<Connecting>>,
     revision: Arc<AtomicU64>,
-    /// Owns its connections and timers, so that any runtime can poll it.
+    /// The runtime that drives the watcher's connections and timers, so that callers can poll the watcher
+    /// from any other runtime.
     runtime: ActiveRuntime,
 }
 
@@ -108,8 +111,9 @@ impl Client {
         let deadline = Instant::now() + self.timeout;
         let takes_part = matches!(request.keys, Keys::One(_)) || self.shared.sessions.has_one();
         let next = match request.since {
-            // The caller has read keys and waits for their change, as for a lock. The node that gets this
-            // client's writes hears of each commit at once. Other followers hear a millisecond later.
+            // The caller has read keys and waits for their change, as for a lock, so latency matters. Use the
+            // preferred endpoint: it is usually the leader, which learns of each commit about a millisecond
+            // before the followers.
             Some(_) if takes_part => self.shared.endpoints.preferred(),
             // Other watchers begin at different nodes, to share the work.
             _ => getrandom::u32().unwrap_or_default() as usize,
@@ -130,11 +134,12 @@ impl Client {
         watcher.has_begun = true;
         let endpoints = &self.shared.endpoints;
         if !endpoints.discovery.is_first_done() {
-            // This endpoint responds. The others may be unresponsive.
+            // Send the first discovery to the watch's endpoint, which is known to respond.
             endpoints.prefer(watcher.next % endpoints.all().len());
         }
         endpoints.await_first_discovery(deadline).await;
-        // A short limit was for the beginning. When a node fails later, others need time to elect a leader.
+        // The caller may have given a short timeout for starting the watch. Reconnections get at least the
+        // client's default, because after a node's failure the others need time to elect a leader.
         watcher.client.timeout = watcher.client.timeout.max(self.shared.timeout);
         Ok(watcher)
     }
@@ -218,7 +223,8 @@ impl WatchState {
                 Err(error) => {
                     tracing::debug!(target: LOG_TARGET, %error, "a watch resumes at another endpoint");
                     if stream.last_received.elapsed() >= IDLE_TIMEOUT {
-                        // The wait for the late event has used a part of the time.
+                        // The outage began before it was noticed, so count the wait for the overdue heartbeat
+                        // towards the timeout.
                         limit -= HEARTBEAT_GRACE.min(limit / 2);
                     }
                     self.disconnect();
@@ -299,14 +305,16 @@ impl WatchState {
                         return Ok(());
                     }
                 }
-                // The watches before this one have met the same outage.
+                // The deadline has passed while this watch waited behind the client's other watches. They
+                // have met the same outage, so report their error.
                 None => {
                     let known = endpoints.iter().find_map(|endpoint| endpoint.watches.recent_failure());
                     let silent = || ClientError::lost(&endpoints[0].address, "no response");
                     last = Some(last.or(known).unwrap_or_else(silent));
                 }
             }
-            // A blocking watcher is not polled between its calls. The outage may have ended meanwhile.
+            // If the deadline passed long ago, nobody was polling this future, as happens between two calls
+            // of a blocking watcher. The outage may have ended meanwhile, so try once more.
             if !is_extended && deadline.elapsed() > 2 * READ_GRACE {
                 is_extended = true;
                 deadline = Instant::now() + *FIRST_ATTEMPT_TIMEOUTS.end();
@@ -327,8 +335,9 @@ impl WatchState {
         }
     }
 
-    /// Tries each endpoint once, for `share` if there are others. Returns whether one serves the watch.
-    /// Otherwise `last` has the most informative error.
+    /// Tries each endpoint once. Each attempt may take `share`, or all the time until `end` if there is no
+    /// other endpoint or address to try. Returns whether one serves the watch. Otherwise `last` has the most
+    /// informative error.
     async fn try_each(
         &mut self,
         endpoints: &[Arc<Endpoint>],
@@ -376,9 +385,10 @@ impl WatchState {
             request.headers_mut().insert(RAFT_WATCH_MEMBERS, HeaderValue::from_static("true"));
         }
         let response = endpoint.open_watch(request, end).await;
-        // The stream notices silence itself.
+        // The download needs no timeout, because `WatchStream::next` detects a silent node.
         let mut download = match download::begin(endpoint, response, end, Duration::MAX).await {
-            // Every node of the watch's cluster has the revisions that the watch has reached.
+            // Every node of the watch's cluster can serve the revisions that the watch has reached. So a node
+            // that reports a future revision belongs to another cluster.
             Err(error) if self.has_begun && error.is(ErrorCause::FutureRevision) => {
                 return Err(self.mark_foreign(endpoint));
             }
@@ -440,8 +450,8 @@ impl ClientError {
         }
     }
 
-    /// Describes the failure of an endpoint as an outage. Callers would give up after the response of a node
-    /// that stops, or of a proxy.
+    /// Turns the error response of a stopping node, or of a proxy, into a timeout. Callers retry after a
+    /// timeout, but would take the original error for a permanent one.
     fn into_outage(self, endpoint: &Endpoint) -> ClientError {
         match &self {
             _ if self.ends_watch() => self,

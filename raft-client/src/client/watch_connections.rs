@@ -36,14 +36,16 @@ use crate::system::single_flight::SingleFlight;
 const MAX_STREAMS: usize = 1024;
 /// How much a node may send to a watch in a round trip, or while it is not being read.
 const STREAM_WINDOW: u32 = 1 << 20;
-/// All streams together cannot fill it, so a watch that is not being read never delays another.
+/// The flow-control window of a connection. It is larger than the windows of all its streams together, so a
+/// watch that is not being read never delays another.
 const CONNECTION_WINDOW: u32 = STREAM_WINDOW * MAX_STREAMS as u32 / 2 * 3;
 /// How long after a failure watches try the other endpoints first.
 const AVOID_PERIOD: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Default)]
 pub(super) struct WatchConnections {
-    /// The watch that has a connection of its own holds a clone.
+    /// The watch that has a connection of its own holds a clone of this `Arc`, so its reference count tells
+    /// whether there is such a watch.
     exclusive: Mutex<Arc<()>>,
     shared: SingleFlight<Upgrade>,
     /// When and why the last attempt to begin a watch has failed, if it has.
@@ -154,7 +156,8 @@ impl Endpoint {
             let token = self.tokens.first();
             match request_upgrade(&mut stream, HTTP2_UPGRADE_PROTOCOL, &self.address, token).await? {
                 101 => {}
-                // A connection for each watch would fail too, and could use up the descriptors.
+                // The server is overloaded or unavailable. Do not fall back to a connection for each watch:
+                // those would fail too, and could use up the process's file descriptors.
                 status @ (429 | 502..=504) => return Err(io::Error::other(format!("status {status}"))),
                 _ => return Ok(Upgrade::Refused(Instant::now() + UPGRADE_RETRY_DELAY)),
             }
@@ -179,7 +182,7 @@ fn settings() -> Builder {
         .enable_push(false)
         .initial_window_size(STREAM_WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW)
-        // The windows limit the memory already.
+        // No limit on buffered frames is needed, because the flow-control windows limit their memory.
         .data_frame_budget(usize::MAX)
         // A program may drop all its watches while events are in transit.
         .max_concurrent_reset_streams(MAX_STREAMS)

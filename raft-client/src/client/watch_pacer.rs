@@ -14,9 +14,11 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::system::in_flight::InFlightGuard;
 
-/// So many attempts begin at once. As many again can hold a permit.
+/// Up to this number of attempts begin without waiting. Further ones need a permit, of which there are just
+/// as many.
 const BURST: usize = 64;
-/// How long an attempt holds its permit at most. Its caller may no longer poll it.
+/// How long an attempt holds its permit at most. Without a limit, an attempt that its caller no longer polls
+/// would hold the permit forever.
 const PERMIT_TIMEOUT: Duration = Duration::from_millis(500);
 
 #[derive(Debug)]
@@ -41,8 +43,9 @@ impl Default for WatchPacer {
 }
 
 impl WatchPacer {
-    /// Waits until an attempt may begin, or returns `None` at the deadline. Only the wait since the last
-    /// response counts, so this postpones `deadline` by the rest.
+    /// Waits until an attempt may begin, or returns `None` at the deadline. While nodes respond to other
+    /// watches, the queue advances, and waiting in it is no sign of an outage. So this postpones `deadline`
+    /// by the time that it has waited before the latest response.
     pub(super) async fn slot(&self, deadline: &mut Instant) -> Option<Slot<'_>> {
         let mut counted_from = Instant::now();
         let mut admitted = pin!(self.admit());

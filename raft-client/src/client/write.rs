@@ -21,8 +21,8 @@ const MAX_SESSIONS_PER_WRITE: usize = 3;
 /// How long after its deadline a write waits for the reason why its session was not opened.
 const OPEN_SESSION_GRACE: Duration = Duration::from_millis(20);
 
-/// The attempts of the latest request for a session, unless it has succeeded. All writes that wait for the
-/// session report them.
+/// The retry state of the latest request to open a session; `None` once that has succeeded. If a write times
+/// out while it waits for the session, its error reports the failures of that request.
 pub(super) type SessionAttempts = Arc<Mutex<Option<Arc<RetryState>>>>;
 
 impl Client {
@@ -101,7 +101,8 @@ impl Client {
                     retry.inherit_failures(&earlier);
                 }
                 match endpoints.call(&request, &retry).await {
-                    // Otherwise writes that all have too little time would never succeed.
+                    // The write's timeout was too short to open a session. Try once more, with enough time:
+                    // otherwise a client whose writes all have such a timeout would never get a session.
                     Err(ClientError::Timeout { .. }) if timeout < OPEN_SESSION_TIMEOUT => {
                         timeout = OPEN_SESSION_TIMEOUT;
                     }

@@ -226,7 +226,8 @@ impl<'a> Copier<'a> {
             self.source.state(|done, of| report(Progress::Read { done, of })).await?;
         if self.revision == 0 {
             limits::check(self.target, &items, self.known.len()).await?;
-            // The gap is for what etcd writes until its clients have moved.
+            // Raise the cluster's revision above etcd's, so that clients never see it decrease. The gap
+            // leaves room for the writes that etcd accepts until its clients have moved.
             let above = (revision as u64).saturating_add(RevisionTarget::GAP).min(RevisionTarget::MAX);
             if self.target.bump_revision(above, self.is_migration).await? {
                 self.base_revision = self.base_revision.max(above);
@@ -294,7 +295,8 @@ fn creates_leased_key(known: &KeyIndex, item: &KeyValue) -> bool {
 fn differences(known: &KeyIndex, mut items: Vec<KeyValue>) -> Vec<Write> {
     let is_gone = |key: &&Bytes| items.binary_search_by(|item| item.key.cmp(key)).is_err();
     let mut writes: Vec<Write> = known.keys().filter(is_gone).cloned().map(Write::Delete).collect();
-    // A key cannot be created before one that exists. So all later ones are created again.
+    // Keys with leases must be created in the same order as in etcd. If one is missing, delete those that
+    // etcd created after it, and create them again.
     let first_new =
         items.iter().filter(|item| creates_leased_key(known, item)).map(|item| item.create_revision).min();
     let is_later =

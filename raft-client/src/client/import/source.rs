@@ -105,7 +105,8 @@ impl Source {
         let mut items = Vec::new();
         loop {
             let page: RangeResponse = match self.call("/v3/kv/range", &request).await {
-                // Large values may follow small ones.
+                // Pages grow while values are small, so this one may have been too large. Try again with the
+                // initial size.
                 Err(ImportError::Unavailable(_)) if request.limit > FIRST_PAGE_KEYS => {
                     request.limit = FIRST_PAGE_KEYS;
                     continue;
@@ -130,7 +131,8 @@ impl Source {
         let request =
             RangeRequest { min_mod_revision: revision + 1, keys_only: true, limit: 1, ..self.range() };
         let found: RangeResponse = self.call("/v3/kv/range", &request).await?;
-        // The count ignores the filter, so it shows deletions.
+        // The filter on revisions finds new and changed keys. etcd's count ignores that filter, so it reveals
+        // deletions.
         Ok(!found.kvs.is_empty() || found.count as usize != keys)
     }
 
