@@ -30,6 +30,7 @@ import suite_celery
 import suite_celery_hosts
 import suite_channels
 import suite_failover
+import suite_footprint
 import suite_kubernetes
 import suite_large_store
 import suite_libraries
@@ -57,6 +58,7 @@ MODULES = (
     suite_network,
     suite_large_store,
     suite_resources,
+    suite_footprint,
     suite_kubernetes,
     suite_cache,
     suite_channels,

@@ -32,6 +32,7 @@ SECTIONS = {
         "lock",
     ),
     "resources": ("idle", "large-range", "restart"),
+    "footprint": ("counter-memory", "key-memory"),
     "large-store": ("large-store",),
     "openraft": ("openraft",),
 }
