@@ -138,7 +138,6 @@ impl Lock {
     fn new(lease: Lease, key: String, created: Revision) -> Lock {
         // The lease counts as lost once it no longer has this key.
         lease.kept().require_key(key.clone());
-        lease.set_lock_key(&key, created);
         Lock { lease: Arc::new(lease), key, token: created.0 }
     }
 

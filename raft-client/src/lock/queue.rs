@@ -103,6 +103,7 @@ impl Contender<'_> {
         loop {
             let (key, created) = self.enqueue(slot).await?;
             let lease = slot.as_ref().expect("it was just set");
+            lease.set_lock_key(&key, created);
             if !lease.is_held() && is_retry {
                 // With a TTL shorter than two writes take, every attempt would end like the last one.
                 return Err(self.expired());
@@ -111,6 +112,10 @@ impl Contender<'_> {
             if lease.unless_closed(self.wait(lease, &key, created)).await? {
                 return Ok(Lock::new(slot.take().expect("it was just set"), key, created));
             }
+            // If the key was overwritten, it has lost its lease, and would stay in the store. Unlike dropping
+            // the lease, revoking it deletes such a key. After a failure, the lease is revoked in the
+            // background.
+            let _ = lease.revoke(self.request_timeout()).await;
         }
     }
 
