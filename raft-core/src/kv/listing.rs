@@ -50,6 +50,12 @@ impl Store {
         }
     }
 
+    /// The selected keys in order, each with the length of its value. Unlike a query, this copies nothing.
+    #[doc(hidden)]
+    pub fn key_sizes(&self, keys: &Keys) -> impl Iterator<Item = (&[u8], usize)> {
+        self.select(keys).map(|stored| (stored.key(), stored.value_len()))
+    }
+
     /// Lists keys. The page ends after about `max` bytes.
     pub(super) fn listing(&self, listing: &Listing, max: usize) -> Page {
         if listing.show == ListingContent::Count {

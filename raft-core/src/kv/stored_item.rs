@@ -157,6 +157,11 @@ impl StoredItem {
         (rest[0], number(&rest[1..]).1)
     }
 
+    /// The length of the value in bytes.
+    pub(super) fn value_len(&self) -> usize {
+        self.value().1.len()
+    }
+
     /// Returns the value and its revision without copying the value.
     pub(super) fn item(&self) -> Item {
         let (kind, data) = self.value();

@@ -52,6 +52,8 @@ impl Node {
         &self,
         read: impl FnOnce(&Store) -> T + Send + Sync + 'static,
     ) -> Result<T, RequestError> {
+        // Callers read in a loop. Let the runtime read the sockets in between.
+        yield_now().await;
         let response = self.send(|respond| {
             Input::ReadStore(StoreRead(Box::new(move |store| drop(respond.send(read(store))))))
         })?;

@@ -1,16 +1,16 @@
 //! Finds the keys of a page. A substring search and grouping by `/` visit all keys with the prefix, to count
-//! them. They ask for a few keys at a time, so that the replica continues with its work in between.
+//! them. They visit a few keys at a time, so that the replica continues with its work in between.
 
 use bytes::Bytes;
-use raft_core::kv::{Keys, Listing, ListingContent, Page};
+use raft_core::kv::{Keys, Listing, ListingContent, Store};
 
 use crate::api::error::RequestError;
-use crate::node::{Consistency, ListRequest, Node, ReadOptions, Value};
+use crate::node::{Consistency, Node, ReadOptions};
 use crate::server::http::problem::Problem;
 use crate::server::http::query::Query;
 use crate::server::store_json;
 
-/// How many keys one query returns.
+/// How many keys one read of the store visits.
 pub(super) const BATCH_KEYS: u32 = 1024;
 
 /// A key, or the beginning of several keys up to a `/`.
@@ -36,19 +36,18 @@ pub(super) struct SearchPage {
     pub(super) largest: Option<SearchEntry>,
     /// The entry of the last key, to which the next key may belong too.
     current: Option<SearchEntry>,
+    selection: Selection,
 }
 
-/// Consecutive keys, each with the length of its value, or with 0 if that was not read.
-struct Batch {
-    keys: Vec<(Bytes, u64)>,
-    more: bool,
-}
-
-impl From<Page> for Batch {
-    fn from(page: Page) -> Batch {
-        let keys = page.items.into_iter().map(|it| (it.key, it.value.as_ref().map_or(0, Value::len) as u64));
-        Batch { keys: keys.collect(), more: page.more }
-    }
+/// Which keys a search wants, and which page of them.
+#[derive(Debug, Default)]
+struct Selection {
+    prefix: String,
+    /// A text that the keys must contain, in lower case.
+    contains: Option<String>,
+    folders: bool,
+    after: Option<Vec<u8>>,
+    limit: usize,
 }
 
 /// Whether a query visits all keys with its prefix, instead of only those of one page.
@@ -61,62 +60,53 @@ pub(super) fn counts(query: &Query) -> bool {
 /// # Errors
 /// As for every read.
 pub(super) async fn search(node: &Node, query: &Query, limit: u32) -> Result<SearchPage, Problem> {
-    let wanted = query.contains.as_deref().map(str::to_lowercase);
-    let matches = |(key, _): &&(Bytes, u64)| {
-        wanted.as_ref().is_none_or(|part| String::from_utf8_lossy(key).to_lowercase().contains(part))
-    };
     let after = store_json::after(query)?;
-    let batch_keys = if counts(query) { BATCH_KEYS } else { limit + 1 };
+    let selection = Selection {
+        prefix: query.prefix.clone(),
+        contains: query.contains.as_deref().map(str::to_lowercase),
+        folders: query.folders,
+        after: after.clone(),
+        limit: limit as usize,
+    };
     let mut options = query.read_options();
-    let mut found = SearchPage::default();
+    let mut found = SearchPage { selection, ..SearchPage::default() };
     for prefix in node.visible_within(query.prefix.clone()) {
-        let keys = Keys::starting_with(prefix.as_bytes());
-        let mut position = after.clone().filter(|_| !counts(query)).map(Bytes::from);
-        while counts(query) || !found.more {
-            let keys = position.as_ref().map_or(keys.clone(), |last| keys.clone().split_after(last, false).1);
-            let listing = Listing { keys, descending: false, limit: batch_keys, show: ListingContent::Keys };
-            let (page, revision) = node.read_range(listing.clone(), None, options).await?;
-            // This node has caught up by now.
-            options = ReadOptions { consistency: Consistency::Stale, ..options };
-            found.revision = revision.0;
-            let batch = if query.folders {
-                read_lengths(node, listing, &page, &prefix, position.as_deref(), options).await?
-            } else {
-                page.into()
-            };
-            for (key, length) in batch.keys.iter().filter(matches) {
-                found.add(key, *length, query, after.as_deref(), limit as usize);
-            }
-            position = batch.keys.last().filter(|_| batch.more).map(|(key, _)| key.clone());
-            if position.is_none() {
-                break;
-            }
+        let mut keys = Keys::starting_with(prefix.as_bytes());
+        if let Some(after) = after.as_ref().filter(|_| !counts(query)) {
+            keys = keys.split_after(after, false).1;
+        }
+        // This read also checks that the caller may see these keys, and makes this node catch up.
+        let listing =
+            Listing { keys: keys.clone(), descending: false, limit: limit + 1, show: ListingContent::Keys };
+        let (page, revision) = node.read_range(listing, None, options).await?;
+        options = ReadOptions { consistency: Consistency::Stale, ..options };
+        found.revision = revision.0;
+        if counts(query) {
+            found = add_all(node, keys, found).await?;
+        } else {
+            page.items.iter().for_each(|item| found.add(&item.key, 0));
         }
     }
-    found.finish_entry(after.as_deref(), limit as usize);
+    found.finish_entry();
     Ok(found)
 }
 
-/// Reads the keys of a page again, with the lengths of their values. Excerpts copy no value, but the store
-/// has them only for text keys.
-async fn read_lengths(
-    node: &Node,
-    listing: Listing,
-    page: &Page,
-    prefix: &str,
-    after: Option<&[u8]>,
-    options: ReadOptions,
-) -> Result<Batch, RequestError> {
-    let mut keys = page.items.iter().map(|item| &item.key[..]).chain(after);
-    if keys.any(|key| str::from_utf8(key).is_err()) {
-        let listing = Listing { show: ListingContent::Values, ..listing };
-        return Ok(node.read_range(listing, None, options).await?.0.into());
+/// Adds all these keys to a search, a batch at a time. The caller must be allowed to see them.
+async fn add_all(node: &Node, keys: Keys, mut found: SearchPage) -> Result<SearchPage, RequestError> {
+    let mut rest = Some(keys);
+    while let Some(keys) = rest {
+        let add_batch = move |store: &Store| {
+            found.revision = store.revision().0;
+            let mut last = None;
+            for (key, length) in store.key_sizes(&keys).take(BATCH_KEYS as usize) {
+                found.add(key, length as u64);
+                last = Some(key);
+            }
+            (found, last.map(|last| keys.split_after(last, false).1))
+        };
+        (found, rest) = node.read_store(add_batch).await?;
     }
-    let after = after.map(|key| utf8_prefix(key).to_owned());
-    let request = ListRequest { prefix: prefix.to_owned(), after, limit: listing.limit, values: true };
-    let found = node.excerpts(request, 0, options).await?;
-    let keys = found.entries.iter().map(|(key, value)| (key.as_str().to_owned().into(), value.length));
-    Ok(Batch { keys: keys.collect(), more: found.more || page.more })
+    Ok(found)
 }
 
 /// Returns the text before the first incomplete or invalid character.
@@ -125,17 +115,22 @@ pub(super) fn utf8_prefix(text: &[u8]) -> &str {
 }
 
 impl SearchPage {
-    /// Adds a key that matches. Keys come in order, so those of a folder follow each other.
-    fn add(&mut self, key: &Bytes, length: u64, query: &Query, after: Option<&[u8]>, limit: usize) {
+    /// Adds a key with the length of its value, if it matches. Keys come in order, so those of a folder
+    /// follow each other.
+    fn add(&mut self, key: &[u8], length: u64) {
+        let Selection { prefix, contains, folders, .. } = &self.selection;
+        if contains.as_ref().is_some_and(|part| !String::from_utf8_lossy(key).to_lowercase().contains(part)) {
+            return;
+        }
         self.count += 1;
-        let rest = utf8_prefix(key).strip_prefix(&query.prefix).filter(|_| query.folders);
+        let rest = utf8_prefix(key).strip_prefix(prefix).filter(|_| *folders);
         let slash = rest.and_then(|rest| rest.find('/'));
-        let name = &key[..slash.map_or(key.len(), |at| query.prefix.len() + at + 1)];
+        let name = &key[..slash.map_or(key.len(), |at| prefix.len() + at + 1)];
         if self.current.as_ref().is_some_and(|entry| entry.name != name) {
-            self.finish_entry(after, limit);
+            self.finish_entry();
         }
         let entry = self.current.get_or_insert_with(|| SearchEntry {
-            name: key.slice_ref(name),
+            name: Bytes::copy_from_slice(name),
             keys: slash.map(|_| 0),
             bytes: 0,
         });
@@ -143,20 +138,20 @@ impl SearchPage {
             *keys += 1;
             entry.bytes += key.len() as u64 + length;
         } else {
-            self.finish_entry(after, limit);
+            self.finish_entry();
         }
     }
 
     /// Puts the current entry on the page, if it belongs there.
-    fn finish_entry(&mut self, after: Option<&[u8]>, limit: usize) {
+    fn finish_entry(&mut self) {
         let Some(entry) = self.current.take() else { return };
         if entry.bytes > self.largest.as_ref().map_or(0, |largest| largest.bytes) {
             self.largest = Some(entry.clone());
         }
-        if after.is_some_and(|after| entry.name <= after) {
+        if self.selection.after.as_deref().is_some_and(|after| entry.name <= after) {
             return;
         }
-        if self.names.len() < limit {
+        if self.names.len() < self.selection.limit {
             self.names.push(entry);
         } else {
             self.more = true;
@@ -171,10 +166,12 @@ mod tests {
     #[test]
     fn a_folder_groups_its_keys_and_the_page_continues_after_it() {
         let page = |after: Option<&str>| {
-            let query = Query { prefix: "é/".into(), folders: true, ..Query::default() };
-            let mut found = SearchPage::default();
+            let after = after.map(Vec::from);
+            let selection =
+                Selection { prefix: "é/".into(), contains: None, folders: true, after, limit: 3 };
+            let mut found = SearchPage { selection, ..SearchPage::default() };
             for key in ["é/", "é//", "é/a", "é/a.b", "é/a/1", "é/a/2/3", "é/b"] {
-                found.add(&Bytes::from(key), 0, &query, after.map(str::as_bytes), 3);
+                found.add(key.as_bytes(), 0);
             }
             let names = found.names.iter().map(|SearchEntry { name, keys, .. }| {
                 format!("{} {}", String::from_utf8_lossy(name), keys.unwrap_or(0))

@@ -16,7 +16,7 @@ use crate::api::error::RequestError;
 use crate::api::value::{BytesAs, to_json};
 use crate::server::http::query::JobState;
 use crate::server::store_json;
-use previews::{FailedTask, Job, parse};
+use previews::{FailedTask, Job, RESULT_PREFIX, parse};
 use scan::{Reader, visit_items};
 
 const MAX_QUEUES: usize = 200;
@@ -91,6 +91,7 @@ impl Discovery {
             {
                 scan.after = Some(format!("{queue}{folder}{}", "9".repeat(ID_DIGITS)));
             }
+            scan.skip_while(is_unrelated).await?;
         }
         Ok(())
     }
@@ -133,6 +134,11 @@ impl Discovery {
         }
         Ok(())
     }
+}
+
+/// Whether a key's name shows that [`Discovery::add`] would ignore it, as for a session or a cache entry.
+fn is_unrelated(key: &str) -> bool {
+    split_key(key).is_none() && !key.ends_with(LAST) && !key.contains(RESULT_PREFIX)
 }
 
 /// Celery keeps a queue at `PREFIXqueues/NAME`, and the bindings of its queues at `PREFIXbindings/`. A caller

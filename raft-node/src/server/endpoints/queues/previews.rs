@@ -14,7 +14,7 @@ use crate::api::value::{BytesAs, to_json};
 const MAX_CHARACTERS: usize = 1000;
 const MAX_TRACEBACK_BYTES: usize = 8192;
 /// In the key of a result, Celery puts this before the task's ID.
-const RESULT_PREFIX: &str = "celery-task-meta-";
+pub(super) const RESULT_PREFIX: &str = "celery-task-meta-";
 const FAILED_STATES: [&str; 2] = ["FAILURE", "RETRY"];
 
 /// A job of a queue.

@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 
 use raft_client::api::job_queue::{CLAIMS, DELAYED, ITEMS};
-use raft_core::kv::{Excerpt, Key, Keys, Listing, ListingContent, Value};
+use raft_core::kv::{Excerpt, Key, Keys, Listing, ListingContent, Store, Value};
 
 use crate::api::error::RequestError;
 use crate::node::{Consistency, ListRequest, Node, ReadOptions};
@@ -75,6 +75,22 @@ impl Scan<'_> {
             (self.batch, self.more) = (page.entries.into(), page.more);
         }
         Ok(!self.batch.is_empty())
+    }
+
+    /// Moves the start of the next batch past the keys for which `is_skipped` is true. That is much cheaper
+    /// than reading them, because it copies nothing.
+    pub(super) async fn skip_while(&mut self, is_skipped: fn(&str) -> bool) -> Result<(), RequestError> {
+        while let Some(after) = self.after.as_ref().filter(|_| self.more) {
+            let rest = Keys::starting_with(self.prefix.as_bytes()).split_after(after.as_bytes(), false).1;
+            let last_skipped = move |store: &Store| {
+                let batch = store.key_sizes(&rest).take(BATCH_KEYS as usize);
+                let texts = batch.map_while(|(key, _)| str::from_utf8(key).ok());
+                texts.take_while(|key| is_skipped(key)).last().map(str::to_owned)
+            };
+            let Some(last) = self.reader.node.read_store(last_skipped).await? else { break };
+            self.after = Some(last);
+        }
+        Ok(())
     }
 
     /// Returns the current key without the prefix, and the beginning of its value.
