@@ -80,6 +80,18 @@ def test_a_new_key_overwrites_and_inherits_nothing(cluster: Cluster, open_dashbo
     assert http.get_key("colour").ok()["value"] == "blue"
 
 
+def test_a_long_key_widens_the_column_of_all_keys(cluster: Cluster, open_dashboard: OpenDashboard) -> None:
+    session = "app/cache/:1:django.contrib.sessions.cache" + "s" * 50
+    cluster[0].http.set_key(session, 1).ok()
+    dashboard = open_dashboard(cluster[0], size=LAPTOP)
+    long_key, short_key = (dashboard.row(key).locator(".key") for key in (session, "app/text"))
+    height = "element => element.offsetHeight"
+    assert long_key.evaluate(height) <= 2 * short_key.evaluate(height) + 1
+    edges = dashboard.find("#rows .value").evaluate_all("all => all.map((it) => it.offsetLeft)")
+    assert len(set(edges)) == 1
+    cluster[0].http.post("/api/delete", {"key": session}).ok()
+
+
 def test_right_to_left_text_and_emoji(cluster: Cluster, open_dashboard: OpenDashboard) -> None:
     dashboard = open_dashboard(cluster[0])
     for key in (ARABIC, HEBREW):

@@ -211,6 +211,21 @@ def test_votes_of_one_iteration_count_in_the_candidates_order(page: Page) -> Non
     assert "e and d vote for b. 3 of 5 are a majority: b leads term 2." in show(page, past, 9000).steps
 
 
+def test_a_voter_that_responds_twice_counts_once(page: Page) -> None:
+    past = HistoryBuilder("a", "b", "c", "d", "e")
+    past.silence(5000)
+    past.elect("b", 5200, 2, "c", "d")
+    for node in "bc":
+        responses = [event for event in past.events[node] if event["kind"] == "answered"]
+        for event in responses:
+            if event["for_term"] == 2 and event["peer"] in ("b", "c"):
+                fields = {name: event[name] for name in ("peer", "sent", "pre_vote", "for_term", "granted")}
+                past.note(node, event["at_us"] / 1000 + 0.01, event["term"], "answered", **fields)
+    steps = show(page, past, 9000).steps
+    assert any(step.endswith("for pre-votes. c and d say yes.") for step in steps), steps
+    assert "c and d vote for b. 3 of 5 are a majority: b leads term 2." in steps
+
+
 def test_no_timer_expires_under_a_healthy_leader(page: Page) -> None:
     """A voter with a slow disk sends its vote, and resets its timer, when it already follows the winner."""
     past = HistoryBuilder("a", "b", "c", "d", "e")

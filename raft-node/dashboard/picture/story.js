@@ -91,11 +91,14 @@ const SIGNS = {
 /** The answers of a round that came in time. */
 const answersOf = (round, end) => round.answers.filter(({ at, arrives }) => (arrives ?? at) <= end + SLACK);
 
-/** The voters that granted a round, in the order in which their answers arrived. */
-const grantsOf = (round, end) =>
-  answersOf(round, end)
-    .filter(({ kind }) => kind === "yes")
-    .map(({ from }) => from);
+/**
+ * The voters that granted a round, in the order in which their answers arrived. A slow voter can answer the
+ * requests of an earlier round too, and counts once.
+ */
+function grantsOf(round, end) {
+  const grants = answersOf(round, end).filter(({ kind }) => kind === "yes");
+  return [...new Set(grants.map(({ from }) => from))];
+}
 
 function refusalsOf(round, end) {
   const reasons = new Map();
