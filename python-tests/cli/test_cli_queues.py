@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from raft_harness import TIMEOUT, MakeCluster
+from raft_harness import TIMEOUT, MakeCluster, etcd_data
 from raft_harness.cli import raft_server, run_client
 from raft_harness.cli_fixtures import Cli
 from raft_harness.job_queues import fail_celery_task, fail_job
@@ -139,6 +139,20 @@ def test_what_counts_as_a_queue(client_cli: Cli, client: RaftClient) -> None:
     assert client_cli.ok("queue", "jobs", "old") == "old 2  null\n  No exception was recorded.\n"
     client.txn([], [Key(f"many/{n}/last").increment() for n in range(200)])
     assert "There are more queues" in client_cli.ok("queue")
+
+
+@pytest.mark.full
+def test_queues_and_failures_are_found_between_many_other_keys(client_cli: Cli, client: RaftClient) -> None:
+    # The node skips other keys in batches of 1,024, which must end before each key that matters.
+    for folder, count in {"a": 1024, "c": 2049, "e": 2500, "g": 2048}.items():
+        client.txn([], [Key(f"{folder}/{n}").set(n) for n in range(count)])
+    etcd_data.put(client_cli.node.http, {b"e/2\xff": b"a key that is not text"})
+    Queue(client, "b").put(1)
+    Queue(client, "b").get()
+    client[f"d/items/{1:020}"] = None
+    client["f/celery-task-meta-1"] = json.dumps({"status": "FAILURE", "result": {}})
+    assert counts(client_cli) == {"b": (0, 0, 0, 0), "d": (1, 0, 0, 0)}
+    assert [task["id"] for task in client_cli.json("queue")["failed_tasks"]] == ["1"]
 
 
 @pytest.mark.full

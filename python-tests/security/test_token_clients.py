@@ -276,6 +276,23 @@ def test_a_prefix_token_sees_the_store_size_but_only_its_own_folders(
 
 
 @pytest.mark.full
+def test_a_prefix_token_sees_only_its_own_locks_and_leased_keys(guarded: Cluster, admin: RaftClient) -> None:
+    token = admin.add_token("leases", role="read", prefixes=["own/"])
+    with admin.lease(60) as lease:
+        # More locks of others than a response has come first. The lock "own" is outside the prefix, but its
+        # keys are within it.
+        for name in [*(f"other/{n}" for n in range(101)), "own", "own/a", "own/a.b", "own/b"]:
+            admin.set(f"{name}/{lease.id}", 1, lease=lease)
+        headers = {"authorization": f"Bearer {token}"}
+        page = guarded[1].http.request("GET", "/api/dashboard/leases", None, headers).ok()
+        assert [lock["name"] for lock in page["locks"]] == ["own", "own/a", "own/a.b", "own/b"]
+        (listed,) = [it for it in page["leases"] if it["lease"] == str(lease.id)]
+        first_keys = sorted(f"{lock['name']}/{lease.id}" for lock in page["locks"])[:3]
+        assert [item["key"] for item in listed["keys"]] == first_keys
+        assert (listed["key_count"], page["more_locks"]) == (4, False)
+
+
+@pytest.mark.full
 def test_the_dashboard_takes_the_token_to_another_node(
     guarded: Cluster, open_dashboard: OpenDashboard
 ) -> None:
