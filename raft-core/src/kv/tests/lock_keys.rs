@@ -2,11 +2,10 @@
 
 use super::*;
 
-/// The ID `10` in a key names the first lease in decimal, and the second in hexadecimal.
-const LEASES: [u64; 2] = [10, 16];
-/// Their order differs from that of their keys, because `.` is less than `/`.
-const NAMES: [&str; 4] = ["a", "a.b", "a/b", "é"];
-const IDS: [&str; 4] = ["10", "16", "a", "other"];
+const LEASES: [LeaseId; 2] = [LeaseId(10), LeaseId(16)];
+/// The ID `10` names the first lease in decimal, and the second in hexadecimal. The name `a` comes before
+/// `a.b`, although its keys come after those of `a.b`.
+const KEYS: [&str; 5] = ["a/10", "a/a", "a.b/10", "a/b/16", "b/other"];
 
 fn indexed(store: &Store, prefix: &str) -> Vec<(String, Bytes)> {
     store.lock_keys(prefix).map(|(name, key)| (name.into(), key.clone())).collect()
@@ -26,47 +25,49 @@ fn from_all_leases(store: &Store, prefix: &str) -> Vec<(String, Bytes)> {
     found
 }
 
-fn any_command() -> impl Strategy<Value = Command> {
-    let lease = || prop::sample::select(LEASES.to_vec()).prop_map(LeaseId);
-    let parts = || (prop::sample::select(NAMES.to_vec()), prop::sample::select(IDS.to_vec()));
-    let key = || parts().prop_map(|(name, id)| format!("{name}/{id}"));
+/// Each way to give a key a lease, or to take it away.
+fn commands() -> Vec<Command> {
     let single = |operation| Command::Transact(Transaction::new(vec![], vec![operation], vec![]));
-    let attach = prop_oneof![
-        4 => lease().prop_map(Attach::Lease),
-        1 => Just(Attach::Nothing),
-        1 => Just(Attach::Same),
-        1 => Just(Attach::New { ttl_ms: 1000 }),
-    ];
-    prop_oneof![
-        2 => lease().prop_map(|lease| Command::Grant { lease: Some(lease), ttl_ms: 1000 }),
-        1 => lease().prop_map(|lease| Command::Revoke { lease }),
-        1 => key().prop_map(move |key| single(delete(Keys::One(key.into())))),
-        10 => (key(), attach).prop_map(move |(key, attach)| single(attached(&key, "1", attach))),
-    ]
+    let [first, second] = LEASES.map(Attach::Lease);
+    let mut commands = Vec::from(LEASES.map(|lease| Command::Revoke { lease }));
+    for key in KEYS {
+        for attach in [first, second, Attach::Nothing, Attach::Same, Attach::New { ttl_ms: 1000 }] {
+            commands.push(single(attached(key, "1", attach)));
+        }
+        commands.push(single(delete(Keys::One(bytes(key)))));
+    }
+    commands
+}
+
+fn store_with_contenders() -> Store {
+    let mut store = store();
+    for (index, lease) in (1..).zip(LEASES) {
+        run(&mut store, index, &Command::Grant { lease: Some(lease), ttl_ms: 1000 });
+    }
+    let sets = KEYS.map(|key| attached(key, "1", Attach::Lease(LEASES[0])));
+    transact(&mut store, 3, vec![], sets.into());
+    store
 }
 
 #[test]
-fn a_key_that_moves_between_two_leases_that_it_names_stays_in_the_index() {
-    let mut store = store();
-    for (index, lease) in (1..).step_by(2).zip(LEASES.map(LeaseId)) {
-        run(&mut store, index, &Command::Grant { lease: Some(lease), ttl_ms: 1000 });
-        transact(&mut store, index + 1, vec![], vec![attached("a/10", "1", Attach::Lease(lease))]);
-        assert_eq!(indexed(&store, ""), [("a".into(), bytes("a/10"))]);
-    }
+fn contenders_are_ordered_by_the_name_of_their_lock() {
+    let expected = [("a", "a/10"), ("a", "a/a"), ("a.b", "a.b/10")];
+    let expected = expected.map(|(name, key)| (String::from(name), bytes(key)));
+    assert_eq!(indexed(&store_with_contenders(), ""), expected);
 }
 
-proptest! {
-    #![proptest_config(ProptestConfig::with_cases(32))]
-
-    #[test]
-    fn the_index_follows_writes_and_snapshots(commands in prop::collection::vec(any_command(), 60)) {
-        let mut store = store();
-        for (index, command) in (1..).zip(&commands) {
-            run(&mut store, index, command);
-            for prefix in ["", "a", "a/", "b"] {
-                prop_assert_eq!(indexed(&store, prefix), from_all_leases(&store, prefix));
+#[test]
+fn the_index_follows_any_two_commands_and_a_snapshot() {
+    let commands = commands();
+    for first in &commands {
+        for second in &commands {
+            let mut store = store_with_contenders();
+            run(&mut store, 4, first);
+            run(&mut store, 5, second);
+            for prefix in ["", "a/", "a."] {
+                assert_eq!(indexed(&store, prefix), from_all_leases(&store, prefix), "{first:?}, {second:?}");
             }
+            assert_eq!(indexed(&store.copied(), ""), indexed(&store, ""));
         }
-        prop_assert_eq!(indexed(&store.copied(), ""), indexed(&store, ""));
     }
 }
