@@ -162,7 +162,9 @@ def test_workers_with_several_queues_share_long_tasks(
     node: RaftNode, tmp_path: Path, options: str, size: int
 ) -> None:
     def wait_for_waiters(count: int) -> None:
-        eventually(lambda: sum("/waiters/" in key for key in node.keys("celery/")) == count, "the consumers wait")
+        eventually(
+            lambda: sum("/waiters/" in key for key in node.keys("celery/")) == count, "the consumers wait"
+        )
 
     queues = [f"q{n}" for n in range(2 * size)]
     with Site(tmp_path, f"raft://{node.address}", "task_acks_late=True") as site:

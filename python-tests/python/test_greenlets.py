@@ -13,7 +13,8 @@ from raft_py import RaftNode
 
 LIBRARIES = {
     "gevent": "import gevent as green, gevent.monkey; gevent.monkey.patch_all()",
-    "eventlet": "import warnings as w; w.simplefilter('ignore'); import eventlet as green; green.monkey_patch()",
+    "eventlet": "import warnings; warnings.simplefilter('ignore')\n"  # It warns that it is deprecated.
+    "import eventlet as green; green.monkey_patch()",
 }
 SETUP = """
 import raft_py.celery
