@@ -219,6 +219,20 @@ def test_names_that_differ_only_in_case_need_existing_folders(tmp_path: Path) ->
         assert [latest(blobs).seeds() for blobs in shared.values()] == [[1], []]
 
 
+@pytest.mark.full
+def test_the_folder_for_copies_is_emptied_but_never_removed(tmp_path: Path) -> None:
+    """uvicorn's reloader crashes if a folder vanishes while it searches the project."""
+    blobs, folder = Blobs(), tmp_path / "database-blobs/copy"
+    node = solo(data_dir=tmp_path, shared={"blobs": blobs}, **QUICK)
+    folder.mkdir(mode=0o711, parents=True)  # The node would create it with another mode.
+    for seed in range(2):
+        (folder / "leftover").mkdir()
+        with node:
+            blobs.add(seed)
+            node.snapshot()
+        assert (folder.stat().st_mode & 0o777, list(folder.iterdir())) == (0o711, [])
+
+
 def test_a_member_gets_the_database_in_a_snapshot(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The new member has no data directory. It then leads, and sends its snapshot to a further one."""
     temporary = tmp_path / "temporary"

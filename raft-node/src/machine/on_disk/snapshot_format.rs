@@ -20,7 +20,7 @@ use raft_fork::File;
 use raft_platform::fs::{decode_path, encode_path, sync_all, sync_data, sync_directory};
 use raft_platform::permissions;
 
-use super::state_directories::remove_or_warn;
+use super::state_directories::{LOG_TARGET, remove_contents};
 
 const MAGIC: &[u8] = b"\0folder\x01";
 const FOLDER: u8 = 1;
@@ -55,7 +55,7 @@ impl SnapshotHeader {
     }
 }
 
-/// Turns a directory into pieces. Dropping it removes the directory.
+/// Turns a directory into pieces. Dropping it empties the directory.
 pub(super) struct DirectoryPacker {
     folder: PathBuf,
     /// The pieces without data that are still to come, the next one last.
@@ -119,7 +119,10 @@ impl DirectoryPacker {
 impl Drop for DirectoryPacker {
     fn drop(&mut self) {
         self.file = None;
-        remove_or_warn(&self.folder);
+        if let Err(error) = remove_contents(&self.folder) {
+            tracing::warn!(target: LOG_TARGET, path = %self.folder.display(), %error,
+                "cannot remove the copy of a state");
+        }
     }
 }
 

@@ -17,11 +17,12 @@ use raft_platform::permissions::{create_dir, create_with};
 
 use crate::disk::file_names::DATABASE;
 
-const LOG_TARGET: &str = "raft_node::machine::on_disk::folders";
+pub(super) const LOG_TARGET: &str = "raft_node::machine::on_disk::folders";
 
 /// The state that the state machine works on.
 pub(super) const CURRENT: &str = "current";
-/// Its copy, while a snapshot is taken.
+/// Its copy, while a snapshot is taken. Between snapshots, the directory stays and is empty: some programs
+/// that search a project for changed files, such as uvicorn's reloader, crash if a directory vanishes.
 pub(super) const COPY: &str = "copy";
 /// The state from a snapshot, until it is complete.
 pub(super) const UNPACKED: &str = "unpacked";
@@ -145,14 +146,15 @@ impl StateDirectories {
 
     /// Removes what an earlier process has left unfinished.
     pub(super) fn remove_leftovers(&self) -> io::Result<()> {
-        [COPY, UNPACKED, DISCARDED].into_iter().try_for_each(|name| remove(&self.path(name)))
+        remove_contents(&self.path(COPY))?;
+        [UNPACKED, DISCARDED].into_iter().try_for_each(|name| remove(&self.path(name)))
     }
 
-    /// Creates an empty directory, in place of one with this name.
+    /// Creates the directory with this name, or empties it.
     pub(super) fn empty(&self, name: &str) -> io::Result<PathBuf> {
         let path = self.path(name);
         create_dir(self.root())?;
-        remove(&path)?;
+        remove_contents(&path)?;
         create_dir(&path)?;
         Ok(path)
     }
@@ -229,6 +231,14 @@ fn remove(path: &Path) -> io::Result<()> {
         Err(error) if error.kind() == ErrorKind::NotADirectory => remove_file(path),
         removed => removed,
     }
+}
+
+/// Empties a directory, if it exists. Removes a file or a link with that name.
+pub(super) fn remove_contents(path: &Path) -> io::Result<()> {
+    if !fs::symlink_metadata(path).is_ok_and(|found| found.is_dir()) {
+        return remove(path);
+    }
+    fs::read_dir(path)?.try_for_each(|entry| remove(&entry?.path()))
 }
 
 /// Removes a directory that only uses disk space.

@@ -116,9 +116,11 @@ fn restore(machine: &mut dyn StateMachine, pieces: &[Bytes]) -> usize {
     given
 }
 
+/// The folders of the state, without `copy` while that is empty.
 fn folders(data_dir: &Path) -> Vec<String> {
-    let found = fs::read_dir(data_dir.join("database-diary")).unwrap();
-    found.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect()
+    let root = data_dir.join("database-diary");
+    let found = fs::read_dir(&root).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap());
+    found.filter(|name| name != "copy" || fs::read_dir(root.join(name)).unwrap().next().is_some()).collect()
 }
 
 #[test]
