@@ -11,7 +11,8 @@ from raft_harness.object_cluster import ObjectCluster
 from raft_harness.order_cluster import OrderCluster, lock_database
 from raft_harness.order_program import Ledger
 from raft_harness.python_binding import make_leader
-from raft_py import RaftClient, latest
+from raft_py import DiskFullError, RaftClient, latest, replicated
+from raft_py.database import Database
 
 
 class ImpatientLedger(Ledger):
@@ -150,3 +151,51 @@ def test_full_disks_on_all_nodes_cause_few_elections(ephemeral_cluster):
     # Each node asks the other two. A busy host may add an election.
     assert 1 <= elections <= 8
     assert [node.program.state() for node in ephemeral_cluster] == [[[1, 2]] * 2] * 3
+
+
+class Blobs(Database):
+    tables = "CREATE TABLE blobs (blob)"
+
+    def __init__(self, max_pages):
+        super().__init__()
+        self.max_pages = max_pages
+
+    def configure(self, connection):
+        connection.execute(f"PRAGMA max_page_count = {self.max_pages}")
+
+    @replicated
+    def add(self, size):
+        self.db.execute("INSERT INTO blobs VALUES (zeroblob(?))", (size,))
+
+    def sizes(self):
+        return [size for (size,) in self.db.execute("SELECT length(blob) FROM blobs")]
+
+
+def start_with_limits(cluster, max_pages):
+    """At its limit, SQLite reports a full disk while the command runs, as for one above its page cache."""
+    for n, pages in enumerate(max_pages):
+        cluster.deploy(n, blobs=lambda pages=pages: Blobs(pages))
+    for n in range(3):
+        eventually(lambda n=n: cluster.nodes[n].status()["readiness"]["complete"], "it has started")
+    make_leader(cluster.nodes[0], "n0")
+    return [objects["blobs"] for objects in cluster.objects.values()]
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("max_pages", [(20, 9999, 9999), (20, 20, 9999), (20, 9999, 20)], ids=str)
+def test_a_leader_without_space_for_a_command_offers_its_leadership(cluster, max_pages):
+    intact = start_with_limits(cluster, max_pages)[max_pages.index(9999)]
+    intact.add(500_000)
+    assert latest(intact).sizes() == [500_000]
+
+
+@pytest.mark.full
+def test_a_command_that_fits_on_no_disk_is_rejected_after_few_elections(cluster):
+    blobs = start_with_limits(cluster, [20] * 3)[0]
+    term = cluster.nodes[0].status()["term"]
+    for _ in range(10):
+        with pytest.raises(DiskFullError):
+            blobs.add(500_000)
+    assert cluster.nodes[0].status()["term"] <= term + 4  # Each node offers once. A busy host may add one.
+    blobs.add(1)
+    assert latest(blobs).sizes() == [1]

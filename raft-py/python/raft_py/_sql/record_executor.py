@@ -105,6 +105,8 @@ class RecordExecutor:
             except sqlite3.Error:
                 if self._writer.failure not in (Failure.COMMAND, Failure.DISK_FULL):
                     raise
+                if self._writer.failure is Failure.DISK_FULL and self._host.should_offer_leadership():
+                    raise  # The host waits, and then prepares the batch again.
                 result = self._reject_after_failure(request, requests)
                 # Without a new timestamp, its commit writes nothing, and so succeeds on a full disk.
                 record = OutcomeRecord.of(Outcome.rejected(result), CommandStamp(microseconds, stamp.seed))
