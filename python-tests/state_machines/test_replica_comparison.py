@@ -1,7 +1,7 @@
 """`client inspect --compare` names the first key that differs in each attribute of two replicas."""
 
 import json
-from collections import defaultdict, deque
+from collections import Counter, OrderedDict, defaultdict, deque
 from contextlib import suppress
 from dataclasses import dataclass
 
@@ -99,3 +99,35 @@ def test_snapshots_of_different_log_indexes_are_not_compared(tmp_path):
         assert "run `client snapshot`, and retry" in compare(cluster, "shop", "n2").err
         snapshot(cluster)
         assert compare(cluster, "shop", "n2").out.startswith("no difference")
+
+
+class Anything:
+    def __init__(self):
+        self.changes = 0
+
+    @replicated
+    def change(self):
+        self.changes += 1
+
+
+def test_values_that_look_equal_but_have_different_digests(tmp_path):
+    pairs = {
+        "maxlen": (deque([1], maxlen=5), deque([1], maxlen=6)),
+        "unbounded": (deque(), deque(maxlen=1)),
+        "default": (defaultdict(list), defaultdict(int)),
+        "no_default": (defaultdict(None, a=1), defaultdict(int, a=1)),
+        "nested": ([{"a": deque(maxlen=1)}], [{"a": deque(maxlen=2)}]),
+        "kind": (Counter(a=1), OrderedDict(a=1)),
+        "equal_keys": ({float("nan"): 1, float("nan"): 3}, {float("nan"): 2, float("nan"): 3}),
+    }
+    with ObjectCluster(tmp_path, 2, snapshot_mib=0) as cluster:
+        cluster.restart_all(thing=Anything)
+        cluster.objects[0]["thing"].change()
+        for n in (0, 1):
+            vars(latest(cluster.objects[n]["thing"])).update({name: it[n] for name, it in pairs.items()})
+        snapshot(cluster)
+        eventually(lambda: "copies_differ" in cluster.problems(0), "the nodes report a difference")
+        rows = json.loads(compare(cluster, "thing", "n1", "-o", "json").out)["rows"]
+    assert {path.split('"')[1] for path, *_ in rows} == pairs.keys()
+    assert ['["maxlen"][maxlen]', "5", "6"] in rows
+    assert ['["default"][default]', "[]", "0"] in rows

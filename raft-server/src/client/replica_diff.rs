@@ -36,9 +36,9 @@ pub(super) async fn run(
         )));
     };
     // The first element is not compared: it has the log index and the version.
-    let pairs = ours.iter().zip(theirs).skip(1);
-    let rows: Vec<_> =
-        pairs.flat_map(|(a, b)| differences("", Some(a.get()), Some(b.get()), MAX_ROWS)).collect();
+    let rows: Vec<_> = (1..ours.len().max(theirs.len()))
+        .flat_map(|at| differences("", ours.get(at).copied(), theirs.get(at).copied(), MAX_ROWS))
+        .collect();
     let columns = ["Path", nodes[0], nodes[1]].map(str::to_owned).to_vec();
     if output == OutputFormat::Json {
         let document = json!({ "index": index, "columns": columns, "rows": rows });
@@ -54,10 +54,11 @@ pub(super) async fn run(
 }
 
 /// Splits a snapshot, as `raft_py._objects.snapshots` writes it, into its elements.
-fn parts(snapshot: &[u8]) -> Option<Vec<&RawValue>> {
+fn parts(snapshot: &[u8]) -> Option<Vec<&str>> {
     let text = str::from_utf8(snapshot).ok()?;
     let with_references = from_str::<BTreeMap<&str, &RawValue>>(text).unwrap_or_default();
-    from_str(with_references.get("state").map_or(text, |state| state.get())).ok()
+    let state = with_references.get("state").map_or(text, |state| state.get());
+    Some(from_str::<Vec<&RawValue>>(state).ok()?.into_iter().map(RawValue::get).collect())
 }
 
 /// Returns the path and both values of the first difference in each child, up to `limit`.
@@ -84,10 +85,10 @@ fn differences(path: &str, ours: Option<&str>, theirs: Option<&str>, limit: usiz
 }
 
 /// Returns the type and the children of an encoded value. Scalars stay text, so that no number is rounded.
+///
+/// Only the order of a dictionary may be lost, which the nodes ignore too (`raft-py/src/state_digest.rs`).
+/// For `None`, the caller compares the whole text.
 fn children(value: &str) -> Option<(String, Children<'_>)> {
-    fn child(step: String, value: &RawValue) -> ((usize, String), &str) {
-        ((step.len(), step), value.get())
-    }
     if let Ok(items) = from_str::<Vec<&RawValue>>(value) {
         let items = items.into_iter().enumerate().map(|(at, it)| child(at.to_string(), it));
         return Some(("list".to_owned(), items.collect()));
@@ -97,13 +98,31 @@ fn children(value: &str) -> Option<(String, Children<'_>)> {
         None => fields.iter().map(|(key, &it)| child(json!(key).to_string(), it)).collect(),
         Some((tag, &pairs)) if tag == "$dict" => {
             let pairs: Vec<(&RawValue, &RawValue)> = from_str(pairs.get()).ok()?;
-            pairs.into_iter().map(|(key, it)| child(key.to_string(), it)).collect()
+            let items: Children<'_> = pairs.iter().map(|&(key, it)| child(key.to_string(), it)).collect();
+            // Different keys, such as two NaNs, can have the same text, and would hide each other.
+            (items.len() == pairs.len()).then_some(items)?
         }
-        // The items come first, before a default value or a maximum length.
         Some((tag, &content)) if tag.starts_with("$collections.") => {
-            return Some((tag.clone(), children(children(content.get())?.1.into_values().next()?)?.1));
+            return Some((tag.clone(), collection_children(tag, content)?));
         }
-        Some((tag, &content)) => return Some((tag.clone(), children(content.get())?.1)),
+        Some((tag, &content)) => {
+            let (kind, items) = children(content.get())?;
+            return Some((format!("{tag} {kind}"), items));
+        }
     };
     Some(("dict".to_owned(), items))
+}
+
+/// Returns the children of a class of Python's `collections`. Its content is a list: the items, and then the
+/// maximum length of a `deque`, or the default value of a `defaultdict`.
+fn collection_children<'a>(tag: &str, content: &'a RawValue) -> Option<Children<'a>> {
+    let parts: Vec<&RawValue> = from_str(content.get()).ok()?;
+    let (_, mut items) = children(parts.first()?.get())?;
+    let setting = if tag == "$collections.deque" { "maxlen" } else { "default" };
+    items.extend(parts.get(1).map(|&value| child(setting.to_owned(), value)));
+    Some(items)
+}
+
+fn child(step: String, value: &RawValue) -> ((usize, String), &str) {
+    ((step.len(), step), value.get())
 }
