@@ -109,7 +109,8 @@ def test_one_backup_on_three_hosts(make_cluster: MakeCluster, tmp_path: Path) ->
             others = " and ".join(other.node_id for other in new.others(node))
             assert f"it is a cluster of its own, without {others}." in refused
             assert f"--peers {node.node_id}={node.address}" in refused
-            assert f"--join {node.address}" in refused
+            assert "Stop all old nodes" in refused
+            assert "restart it with the usual --peers" in refused
     joining = JoiningNode(new, "node_1", new[1].port)
     refused = run(joining.command(), directory=new.directory).one_line_error()
     assert "start it with an empty data directory" in refused
@@ -117,6 +118,10 @@ def test_one_backup_on_three_hosts(make_cluster: MakeCluster, tmp_path: Path) ->
     alone.nodes = [Node(alone, "node_0", new[0].port)]
     with alone:
         assert alone.start()[0].store() == {"k": "v"}
+    for node in new.others(new[0]):
+        node.wipe()
+    assert new.start().assert_stores_equal() == {"k": "v"}
+    eventually(lambda: all(votes(new, node) for node in new), "all are voters")
 
 
 @pytest.mark.full

@@ -30,6 +30,7 @@ mod replay;
 mod restore;
 mod settings;
 mod signals;
+mod start_advice;
 mod text_table;
 
 use std::ffi::OsString;

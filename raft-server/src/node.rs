@@ -17,10 +17,10 @@ use tokio::sync::oneshot;
 
 use crate::arg_parsers::port;
 use crate::failure::{EXIT_INTERRUPTED, Failure};
-use crate::invocation::peer_list;
 use crate::logging;
 use crate::settings::{NodeFlags, NodeSettings, SettingLayers, etcd_variables, unknown_variables};
 use crate::signals::Signals;
+use crate::start_advice::peer_list;
 
 /// `raft-server <NODE_ID> <PORT>`.
 #[derive(Debug, Args)]

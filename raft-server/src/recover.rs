@@ -15,8 +15,9 @@ use serde_json::{Value, json};
 
 use crate::client::args::OutputFormat;
 use crate::failure::Failure;
-use crate::invocation::{self, join_advice, peer_list, security_advice, start_command};
+use crate::invocation;
 use crate::path_expansion;
+use crate::start_advice::{join_advice, peer_list, security_advice, shell, start_command};
 use crate::text_table::format_table;
 
 /// `raft-server recover`.
@@ -193,7 +194,7 @@ fn next_step(args: &RecoverArgs, plan: &RecoveryPlan) -> String {
     );
     words.extend(args.no_revision_bump.then(|| "--no-revision-bump".to_owned()));
     words.extend(["--peers".to_owned(), peers, "--yes".to_owned()]);
-    format!("{advice}\nIf these addresses are right, run:\n  {}", invocation::shell(words))
+    format!("{advice}\nIf these addresses are right, run:\n  {}", shell(words))
 }
 
 fn row(survivor: &SurvivingMember) -> [String; 6] {

@@ -14,18 +14,20 @@ use serde_json::json;
 
 use crate::client::args::OutputFormat;
 use crate::failure::{Failure, print_stderr};
-use crate::invocation::{join_advice, listen_host, security_advice, start_command};
 use crate::path_expansion;
 use crate::settings::SettingLayers;
+use crate::start_advice::{listen_host, security_advice, start_command};
 
 /// `raft-server restore`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 The new cluster has the state of the backup, one member, and a new id.
-Restore a backup on one node only. Start the other members on empty directories
-with --join: they get the state from the first member. A file snapshot-… from a
-node's data directory is a backup too; its name has its log index. You can copy it
-while the node runs.
+Stop all old nodes, and restore the backup on one node only. Start that node once
+with only itself in --peers. Then restart it with the usual --peers, and start the
+other members on empty directories: they get the state from it.
+
+A file snapshot-… from a node's data directory is a backup too; its name has its
+log index. You can copy it while the node runs.
 
 Example:
   raft-server backup --output backup
@@ -48,6 +50,9 @@ pub(crate) struct RestoreArgs {
     output: OutputFormat,
 }
 
+const OLD_NODES_WARNING: &str =
+    "Stop all old nodes first: they would continue as a second cluster, and accept writes too.";
+
 const REVOKED_TOKENS_WARNING: &str = "\
     Access tokens that were revoked since the backup are valid again. If there are any, revoke them now:\n  \
     raft-server client tokens revoke NAME\n";
@@ -66,18 +71,20 @@ pub(crate) fn run(args: &RestoreArgs) -> Result<(), Failure> {
     let start = match objects.is_empty() {
         true => {
             let command = start_command(node_id, address, &format!("{node_id}={address}"), &directory);
-            format!("Start it with: {command}")
+            format!("Start {node_id} once alone: {command}")
         }
         false => program_advice(node_id, address, &directory, &objects),
     };
     let text = match output {
         OutputFormat::Text => format!(
             "Made {}, the data directory of {node_id} in the new cluster {cluster_id}, with the state of \
-             cluster {from} at index {}, hash {state_hash}.\n{start}\n{}{}{REVOKED_TOKENS_WARNING}",
+             cluster {from} at index {}, hash {state_hash}.\n{OLD_NODES_WARNING}\n{start}\n{}\
+             Once it is ready, restart it with the usual peers, which list all members.\n\
+             Then start the other members with the same peers, on empty data directories.\n\
+             {REVOKED_TOKENS_WARNING}",
             directory.display(),
             at.index,
-            security_advice([address]),
-            join_advice(node_id, address)
+            security_advice([address])
         ),
         OutputFormat::Json => {
             let document = json!({
@@ -113,8 +120,8 @@ fn program_advice(node_id: &NodeId, address: &str, directory: &Path, objects: &[
     }
     let names: Vec<&str> = objects.iter().map(Address::name).collect();
     format!(
-        "It has custom state machines ({}), so start your own program with these settings. In Python:\n  \
-         RaftNode({}).start()",
+        "It has custom state machines ({}), so start your own program once with these settings, in which \
+         {node_id} is alone. In Python:\n  RaftNode({}).start()",
         names.join(", "),
         arguments.join(", ")
     )

@@ -9,7 +9,7 @@ use tokio::time::sleep;
 use super::args::{MembersCommand, OutputFormat};
 use super::format;
 use crate::failure::{Failure, print_stderr};
-use crate::invocation;
+use crate::start_advice;
 
 /// How long a change may take before the command prints what it waits for.
 const PROGRESS_DELAY: Duration = Duration::from_millis(500);
@@ -61,8 +61,8 @@ impl JoiningNode {
         }
         let join_endpoints = self.join_endpoints(members);
         if !join_endpoints.is_empty() {
-            let command = invocation::join_command(node_id, address, &join_endpoints);
-            let advice = invocation::security_advice([address]);
+            let command = start_advice::join_command(node_id, address, &join_endpoints);
+            let advice = start_advice::security_advice([address]);
             let text = format!(
                 "Waiting until {node_id} runs and has caught up. If it does not run yet, start it:\n  \
                  {command}\n{advice}"

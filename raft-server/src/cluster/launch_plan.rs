@@ -10,9 +10,9 @@ use raft_node::offline::RecoveryPlan;
 
 use super::args::ClusterArgs;
 use crate::failure::Failure;
-use crate::invocation::peer_list;
 use crate::path_expansion;
 use crate::settings::SettingLayers;
+use crate::start_advice::peer_list;
 
 /// The address on which all nodes listen.
 const HOST: &str = "127.0.0.1";

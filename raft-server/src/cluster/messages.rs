@@ -8,8 +8,9 @@ use raft_node::core::types::NodeId;
 use super::launch_plan::LaunchPlan;
 use super::node_process::NodeExit;
 use super::status_polling::AgreedLeader;
-use crate::invocation::{self, shell};
+use crate::invocation;
 use crate::logging::colour;
+use crate::start_advice::shell;
 
 /// The colours of the nodes' names, from the standard colours of terminals.
 const COLOURS: [u8; 6] = [36, 33, 35, 32, 34, 31];

@@ -2,7 +2,8 @@
 //!
 //! Each restored directory is a cluster by itself. Somebody may restore a backup on several hosts, start each
 //! node with a list of all of them, and expect one cluster. The result would be several clusters, so this
-//! check refuses the start. Once the node has led, its log contains the members, and the list is ignored.
+//! check refuses the start. It exempts no node: beside two old nodes that still run, even one restored node
+//! would be a second writable cluster. Once the node has led alone, it accepts the list, and adds the others.
 
 use std::path::Path;
 
@@ -39,9 +40,10 @@ pub(crate) fn check_first_start(
         ));
     }
     Err(format!(
-        "{path} was restored from a backup: it is a cluster of its own, without {}. Restore a backup on one \
-         host only, start {node_id} there with --peers {node_id}={address}, then start each other node with \
-         an empty data directory and --join {address}",
+        "{path} was restored from a backup: it is a cluster of its own, without {}. Stop all old nodes, and \
+         restore the backup on one host only. Start {node_id} there once with --peers {node_id}={address}, \
+         and wait until it is ready. Then restart it with the usual --peers, and start the other nodes with \
+         the same --peers and empty data directories",
         others.join(" and ")
     ))
 }
