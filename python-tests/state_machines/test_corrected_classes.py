@@ -63,6 +63,11 @@ def assert_intact(cluster):
         assert latest(objects["shop"]).items == {"hat": Item("hat"), "cap": Item("cap")}
 
 
+def advice_for_halt(node):
+    reasons = node.explain()["reasons"]
+    return " ".join(f"{it['detail']}. {it['advice']}" for it in reasons if it["code"] == "object_failed")
+
+
 def test_records_survive_the_advised_correction(tmp_path, caplog, monkeypatch):
     monkeypatch.setattr("raft_py._log._warned", set())
     with ObjectCluster(tmp_path, 1) as cluster:
@@ -88,6 +93,9 @@ def test_a_rolling_restart_corrects_three_nodes(tmp_path, order):
             eventually(lambda node=node: node.status()["leader_id"], "it has joined")
             if n == order[0]:
                 eventually(lambda n=n: "object_failed" in cluster.problems(n), "it differs from the majority")
+                advice = eventually(lambda n=n: advice_for_halt(cluster.nodes[n]), "it is halted")
+                assert "finish the rollout" in advice
+                assert "same code as the others" not in advice
         for n in order:
             cluster.await_ready(n)
         assert_intact(cluster)

@@ -133,5 +133,5 @@ def test_running_nodes_also_detect_divergence(raft_cluster: Callable[..., RaftCl
 
     detail = eventually(isolated, "a node isolates it")
     assert "its state differs" in detail
-    assert "Restart the node with the same code as the others, or correct the command" in detail
+    assert "Run the same, correct code on all nodes" in detail
     assert not any("failed" in node.status() for node in cluster)

@@ -1,6 +1,7 @@
 //! A running node.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use pyo3::prelude::*;
@@ -95,8 +96,15 @@ impl Node {
             )),
         };
         let objects = objects_of(&hosts, &warn, &wants_snapshot)?;
-        let node = blocking_while(py, options, check, |call| settings.builder.start_blocking(objects, call))?;
-        let node = Arc::new(node);
+        let mut builder = settings.builder.clone();
+        let is_in_use = builder.directory_in_use_marker();
+        let started = blocking_while(py, options, check, |call| builder.start_blocking(objects, call));
+        if let Err(error) = &started
+            && is_in_use.load(Ordering::Relaxed)
+        {
+            error.value(py).setattr("_is_in_use", true)?;
+        }
+        let node = Arc::new(started?);
         // The base class must not own the node: it would drop it with the GIL.
         let weak = Arc::downgrade(&node);
         let running = move || weak.upgrade().ok_or_else(|| closed("this node"));

@@ -412,7 +412,12 @@ impl Consensus {
     pub fn removed(&self) -> Option<Removed> {
         let (index, committed) = self.configurations.at(self.commit_index);
         if index > LogIndex::ZERO && !committed.contains(&self.id) {
-            return Some(Removed::ByLog(index));
+            // A joining server replays configurations from before it was added. Those do not remove it.
+            let (previous_index, previous) = self.configurations.at(index.prev());
+            let was_member = previous_index > LogIndex::ZERO && previous.contains(&self.id);
+            if was_member || self.admission.is_admitted() {
+                return Some(Removed::ByLog(index));
+            }
         }
         let (peer, index) = self.admission.removed_by()?;
         Some(Removed::ToldBy(peer.clone(), *index))
@@ -472,6 +477,15 @@ mod tests {
             consensus.admit_if_named();
             assert_eq!(consensus.admission.is_admitted(), is_admitted, "{what}");
         }
+    }
+
+    #[test]
+    fn a_joining_server_is_not_removed_by_a_configuration_from_before_it_was_added() {
+        let others =
+            || Start { commit_index: LogIndex(3), ..start_with(3, Configuration::new([named("n1")])) };
+        assert_eq!(Consensus::new(others()).removed(), None);
+        let former_member = Consensus::new(Start { admitted: true, ..others() });
+        assert_eq!(former_member.removed(), Some(Removed::ByLog(LogIndex(3))));
     }
 
     /// `n2` leads `n1` and `n3`, which last answered at these times, in milliseconds.

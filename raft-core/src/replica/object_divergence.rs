@@ -96,7 +96,7 @@ impl Replica {
             text +=
                 &format!(", after the command {}", quoted.split(char::is_control).next().unwrap_or_default());
         }
-        text + ". The code differs between the nodes, or is not deterministic. Restart the node with the \
-            same code as the others, or correct the command"
+        text + ". The code differs between the nodes, or is not deterministic. Run the same, correct code \
+            on all nodes"
     }
 }

@@ -131,7 +131,7 @@ impl Node {
         machine: impl Into<Machine>,
         call: Call<'_>,
     ) -> Result<Node, Failure> {
-        NodeBuilder { config, options: options.clone() }.start_blocking(machine, call)
+        NodeBuilder { options: options.clone(), ..NodeBuilder::new(config) }.start_blocking(machine, call)
     }
 
     /// Superseded by [`NodeBuilder::start_blocking`].

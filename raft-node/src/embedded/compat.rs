@@ -138,6 +138,6 @@ impl Node {
         options: &ServerOptions,
         machine: impl Into<Machine>,
     ) -> Result<Node, StartError> {
-        NodeBuilder { config, options: options.clone() }.start(machine)
+        NodeBuilder { options: options.clone(), ..NodeBuilder::new(config) }.start(machine)
     }
 }

@@ -4,6 +4,7 @@
 //! A member that only lacks a leader is available: its data is a past state of the cluster, and the next
 //! leader updates it. A failed node rejects every request with the reason for its failure (`shutdown.rs`).
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use raft_core::consensus::{AdmissionState, Removed};
@@ -94,6 +95,11 @@ impl Node {
     pub(crate) fn unavailable(&self) -> Option<Unavailable> {
         let state = *self.shared.unavailable.borrow();
         state.filter(|_| !self.is_terminated())
+    }
+
+    /// Whether this node is still receiving or applying the data that it has missed, so that requests wait.
+    pub(crate) fn is_catching_up(&self) -> bool {
+        self.shared.is_catching_up.load(Ordering::Relaxed)
     }
 
     /// Whether clients should use this node.

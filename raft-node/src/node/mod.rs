@@ -136,6 +136,8 @@ struct Shared {
     unavailable: watch::Sender<Option<availability::Unavailable>>,
     /// Whether the published tokens may be older than those before the restart.
     is_starting: std::sync::atomic::AtomicBool,
+    /// Whether the node lacks committed data that it has missed, as last published by the driver.
+    is_catching_up: std::sync::atomic::AtomicBool,
     /// Who leads, as last published by the driver.
     leadership: watch::Sender<Leadership>,
     /// The queue of queries for the leader, once the node runs.

@@ -55,7 +55,8 @@ pub(super) fn majority(consensus: &Consensus) -> Option<Reason> {
     let has_later_members = admission.unlisted().any(|(id, hello)| {
         hello.configuration_index > consensus.configuration_index() && !consensus.configuration().contains(id)
     });
-    if admission.awaited_by().is_some() || consensus.removed().is_some() || has_later_members {
+    let is_listed = consensus.configuration().contains(consensus.id()) && consensus.removed().is_none();
+    if admission.awaited_by().is_some() || !is_listed || has_later_members {
         // The members have changed since those that this node knows.
         return None;
     }

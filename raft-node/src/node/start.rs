@@ -4,6 +4,7 @@ use std::net::TcpListener;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -84,7 +85,7 @@ type BoxedTask = Pin<Box<dyn Future<Output = ()> + Send>>;
 impl Node {
     pub(crate) fn start_with_tasks(
         tasks: NodeTasks,
-        NodeBuilder { config, options }: NodeBuilder,
+        NodeBuilder { config, options, is_directory_in_use }: NodeBuilder,
         machines: MachineSet,
     ) -> Result<Node, StartError> {
         let callers_runtime = tokio::runtime::Handle::try_current();
@@ -96,7 +97,7 @@ impl Node {
                 let own = runtimes.objects.as_ref().unwrap_or(&runtimes.node);
                 let objects_runtime = callers_runtime.unwrap_or_else(|_| own.handle().clone());
                 let _context = objects_runtime.enter();
-                start_here(runtimes, tasks, config, &options, machines)
+                start_here(runtimes, tasks, config, &options, machines, &is_directory_in_use)
             })
         })?;
         thread.join().unwrap_or_else(|panic| resume_unwind(panic))
@@ -127,6 +128,7 @@ fn start_here(
     mut config: Config,
     server: &ServerOptions,
     machines: MachineSet,
+    is_directory_in_use: &AtomicBool,
 ) -> Result<Node, StartError> {
     let early = complete(&mut config, server, &machines)?;
     let tls_context = TlsContext::new(&config.tls, &config.node_id, &server.identity_rules(&config))?;
@@ -134,7 +136,7 @@ fn start_here(
     // Other servers cannot know a port that the system has just chosen.
     let is_unknown = early.is_some() && config.advertise.is_none();
     let (listeners, listens_on) = Listeners::open(early, &config, server)?;
-    let (stored, dir) = storage::open(&config, &machines)?;
+    let (stored, dir) = storage::open(&config, &machines, is_directory_in_use)?;
     let origin = Instant::now();
     let options = options_of(&config, server.supported_level(stored.level()), driver::elapsed(origin))?;
     let (inbox_sender, inbox) = mpsc::channel(INBOX_CAPACITY);
@@ -160,6 +162,7 @@ fn start_here(
         members: watch::Sender::new(members::of_replica(&config, &replica)),
         unavailable: watch::Sender::new(super::availability::Unavailable::of(&replica)),
         is_starting: replica.is_starting().into(),
+        is_catching_up: false.into(),
         watchers: Watchers::new(config.limits.watchers),
         config,
         options: server.clone(),

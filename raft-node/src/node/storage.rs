@@ -2,6 +2,7 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use raft_core::log::{Identity, LogOptions, create, recover_partly};
 use raft_core::replica::RecoveredState;
@@ -10,7 +11,7 @@ use tokio::sync::mpsc;
 
 use crate::api::error::StartError;
 use crate::api::metrics::NodeMetrics;
-use crate::disk::{Completion, DataDir, Disk, DiskThread, MemoryDisk, MemoryFiles, offline};
+use crate::disk::{Completion, DataDir, DataDirError, Disk, DiskThread, MemoryDisk, MemoryFiles, offline};
 use crate::machine::MachineSet;
 use crate::settings::config::{Config, Storage};
 
@@ -24,9 +25,10 @@ const LOADED_LOG_BYTES: usize = 16 << 20;
 pub(super) fn open(
     config: &Config,
     machines: &MachineSet,
+    is_in_use: &AtomicBool,
 ) -> Result<(RecoveredState, Option<DataDir>), StartError> {
     match &config.storage {
-        Storage::Directory(path) => open_directory(path, config, machines),
+        Storage::Directory(path) => open_directory(path, config, machines, is_in_use),
         Storage::Ephemeral => {
             let identity = Identity::new(config.node_id.clone(), Incarnation(random()?));
             let (writer, _) = create(&identity, LogOptions::default());
@@ -39,10 +41,14 @@ fn open_directory(
     path: &Path,
     config: &Config,
     machines: &MachineSet,
+    is_in_use: &AtomicBool,
 ) -> Result<(RecoveredState, Option<DataDir>), StartError> {
     let node_id = &config.node_id;
     let unusable = |error: &dyn std::fmt::Display| StartError::DataDirectory(error.to_string());
-    let dir = DataDir::open(path).map_err(|error| unusable(&error))?;
+    let dir = DataDir::open(path).map_err(|error| {
+        is_in_use.store(matches!(error, DataDirError::Locked { .. }), Ordering::Relaxed);
+        unusable(&error)
+    })?;
     let corrupt = |error: &dyn std::fmt::Display| StartError::Damaged(format!("{}: {error}", path.display()));
     let found = recover_partly(&dir, node_id, LogOptions::default(), LOADED_LOG_BYTES);
     let stored = match found.map_err(|error| corrupt(&error))? {

@@ -1,5 +1,8 @@
 //! All settings of a node. Each kind of node adds its `start` method beside its own definition.
 
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
 use raft_client::{Failure, FailureCode};
 
 use super::config::Config;
@@ -29,13 +32,23 @@ use super::{ServerOptions, Setting};
 pub struct NodeBuilder {
     pub(crate) config: Config,
     pub(crate) options: ServerOptions,
+    /// See [`NodeBuilder::directory_in_use_marker`].
+    pub(crate) is_directory_in_use: Arc<AtomicBool>,
 }
 
 impl NodeBuilder {
     /// Creates a builder. The settings that `config` lacks have their defaults.
     #[must_use]
     pub fn new(config: Config) -> NodeBuilder {
-        NodeBuilder { config, options: ServerOptions::default() }
+        NodeBuilder { config, options: ServerOptions::default(), is_directory_in_use: Arc::default() }
+    }
+
+    /// Returns a new flag, which a start sets if it fails because another node has locked the data directory.
+    /// The released errors have no variant or field for that cause.
+    #[doc(hidden)]
+    pub fn directory_in_use_marker(&mut self) -> Arc<AtomicBool> {
+        self.is_directory_in_use = Arc::default();
+        Arc::clone(&self.is_directory_in_use)
     }
 
     /// Changes any setting. `name` is its key in `raft.toml`, and `value` is written as for its flag. Set

@@ -71,11 +71,15 @@ impl Driver {
         }
     }
 
-    /// Publishes the progress of snapshots to the tasks that wait for them.
+    /// Publishes the progress of snapshots to the tasks that wait for them, and whether the node is behind.
     pub(super) fn publish_snapshots(&mut self) {
         self.replica.take_snapshot_corruptions().iter().for_each(|reason| log_corrupt_snapshot(reason));
         self.replica.take_snapshot_differences().iter().for_each(log_snapshot_difference);
-        let now = self.replica.snapshots();
+        let (now, consensus) = (self.replica.snapshots(), self.replica.consensus());
+        // A follower that is only a few messages behind its leader does not count.
+        let lacks_entries = Some(consensus.commit_index()) < consensus.first_leader_commit();
+        let is_catching_up = lacks_entries || now.receiving.is_some() || self.replica.is_starting();
+        self.node.shared.is_catching_up.store(is_catching_up, Ordering::Relaxed);
         self.node.shared.snapshots.progress.send_if_modified(|seen| {
             let has_changed = *seen != now;
             *seen = now;

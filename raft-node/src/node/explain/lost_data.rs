@@ -2,7 +2,7 @@
 
 use raft_core::consensus::{Admission, AdmissionState, Consensus, SuspensionReason};
 use raft_core::replica::Replica;
-use raft_core::types::NodeId;
+use raft_core::types::{LogIndex, NodeId};
 
 use super::{Reason, others};
 use crate::settings::config::{Config, documented_cluster, split_address};
@@ -21,6 +21,10 @@ pub(in crate::node) const ROLLBACK_ADVICE: &str = "\
     lost: raft-server recover creates a new cluster from the latest remaining data";
 
 const ADMISSION_ADVICE: &str = "While a quorum runs, no action is needed: the leader admits it.";
+
+const JOINING_ADVICE: &str = "\
+    If it makes no progress, check that `raft-server client members list` still names it, and that the \
+    leader can reach it.";
 
 pub(super) fn standing(config: &Config, replica: &Replica) -> Option<Reason> {
     let consensus = replica.consensus();
@@ -50,6 +54,11 @@ pub(super) fn standing(config: &Config, replica: &Replica) -> Option<Reason> {
         }
         // `waiting` explains this.
         (AdmissionState::Waiting { .. }, None) if consensus.is_waiting_to_be_added() => return None,
+        // Its log comes from a leader, so the cluster has formed already.
+        (AdmissionState::Waiting { .. }, None) if consensus.configuration_index() > LogIndex::ZERO => {
+            let detail = "This node's data directory is new, and the node is joining a cluster";
+            ("not_admitted", detail.to_owned(), format!("{ADMISSION_ADVICE} {JOINING_ADVICE}"))
+        }
         (AdmissionState::Waiting { .. }, None) if needed == 0 => {
             let detail = "This node is about to bootstrap a cluster, unless it discovers one that it belongs \
                 to";
@@ -60,18 +69,19 @@ pub(super) fn standing(config: &Config, replica: &Replica) -> Option<Reason> {
             ("not_admitted", detail.to_owned(), ADMISSION_ADVICE.to_owned())
         }
         (AdmissionState::Waiting { witnesses }, None) => {
-            let missing: Vec<&str> =
-                others(consensus).filter(|peer| !witnesses.contains(*peer)).map(NodeId::as_str).collect();
+            let missing = others(consensus).filter(|peer| !witnesses.contains(*peer));
+            let missing = missing.map(NodeId::as_str).collect::<Vec<_>>().join(", ");
+            let hint = if witnesses.is_empty() { default_peers_hint(config) } else { String::new() };
             let detail = format!(
-                "This node's data directory is new, so it is waiting for {} more of these members: {}{}",
-                needed - witnesses.len(),
-                missing.join(", "),
-                if witnesses.is_empty() { default_peers_hint(config) } else { String::new() }
+                "This node's data directory is new, so it is waiting for {} more of these members: \
+                 {missing}{hint}",
+                needed - witnesses.len()
             );
             let advice = format!(
-                "Start {}. A new cluster forms once {} of its {} members have connected, and supports TTLs, \
-                 locks and transactions once all have. From then on, a quorum is enough.",
-                missing.join(", "),
+                "{}A new cluster forms once {} of its {} members have connected, and supports TTLs, locks \
+                 and transactions once all have. From then on, a quorum is enough.",
+                // The hint has already said so.
+                if hint.is_empty() { format!("Start {missing}. ") } else { String::new() },
                 needed + 1,
                 consensus.configuration().voter_count()
             );

@@ -77,7 +77,7 @@ pub(super) fn removed(config: &Config, consensus: &Consensus) -> Option<Reason> 
                 format!("{TWO_CLUSTERS_ADVICE}."),
             ));
         }
-        // A joining node replays configurations from before it was added.
+        // A node that joins under the name of a former member replays the removal of that member.
         Removed::ByLog(_) if consensus.leader().is_some() && !consensus.admission().is_admitted() => {
             return None;
         }

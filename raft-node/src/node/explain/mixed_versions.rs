@@ -26,22 +26,15 @@ pub(super) fn held_version(consensus: &Consensus) -> Option<String> {
     })
 }
 
-/// Explains the objects whose code differs between this node and the members that it is connected to.
-pub(super) fn different_code(NodeView { config, replica, states, objects, .. }: NodeView<'_>) -> Vec<Reason> {
-    if objects.iter().all(|object| object.code.is_none()) {
-        return Vec::new();
-    }
-    let peers: Vec<_> = others(replica.consensus()).filter_map(|id| Some((id, states.of(id).end?))).collect();
-    let reason = |object: &RunningObject| {
-        let mut members = BTreeMap::from([(&config.node_id, object.code?)]);
-        members.extend(peers.iter().filter_map(|(id, end)| Some((*id, end.objects.code_of(object.name())?))));
-        members.values().any(|code| Some(*code) != object.code).then(|| {
-            let codes: Vec<_> = members.iter().map(|(id, code)| format!("{id} has {code:016x}")).collect();
-            let detail = format!("Members run different code for {}: {}", object.name(), codes.join(", "));
-            let advice =
-                "This is normal during a deployment. Otherwise, deploy the same code on every member.";
-            Reason { code: "code_differs", detail, node_id: None, advice: advice.to_owned() }
-        })
-    };
-    objects.iter().filter_map(reason).collect()
+/// Explains an object whose code differs between this node and the members that it is connected to.
+pub(super) fn different_code(view: NodeView<'_>, object: &RunningObject) -> Option<Reason> {
+    let mut members = BTreeMap::from([(&view.config.node_id, object.code?)]);
+    let code_of = |id| Some((id, view.states.of(id).end?.objects.code_of(object.name())?));
+    members.extend(others(view.replica.consensus()).filter_map(code_of));
+    members.values().any(|code| Some(*code) != object.code).then(|| {
+        let codes: Vec<_> = members.iter().map(|(id, code)| format!("{id} has {code:016x}")).collect();
+        let detail = format!("Members run different code for {}: {}", object.name(), codes.join(", "));
+        let advice = "This is normal during a deployment. Otherwise, deploy the same code on every member.";
+        Reason { code: "code_differs", detail, node_id: None, advice: advice.to_owned() }
+    })
 }

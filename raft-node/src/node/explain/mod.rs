@@ -109,7 +109,7 @@ pub(super) fn of(view: NodeView<'_>) -> Explanation {
     reasons.extend(limits::store(view));
     reasons.extend(certificates::expires(&config.node_id, acceptor));
     reasons.extend(state_machines::unused(view));
-    reasons.extend(mixed_versions::different_code(view));
+    reasons.extend(view.objects.iter().filter_map(|object| mixed_versions::different_code(view, object)));
     let takes_part = consensus.leader().is_some() && !consensus.awaits_its_vote();
     let ok = replica.failed().is_none() && takes_part && replies && Unavailable::of(replica).is_none();
     Explanation { ok, summary: summary(config, consensus, &reasons), reasons }

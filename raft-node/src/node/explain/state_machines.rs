@@ -5,8 +5,15 @@ use raft_core::replica::{Migration, Replica};
 use raft_core::types::NodeId;
 
 use super::forks::RECOVERY_REPORT_TIME;
+use super::mixed_versions::different_code;
 use super::{NodeView, Reason, diverged_advice, others};
 use crate::machine::{HUNG_MACHINE_ADVICE, RunningObject, RunningObjects, describe};
+
+/// Advice for a replica that has diverged during a deployment. The replicas with the earlier code may be the
+/// wrong ones.
+const ROLLOUT_ADVICE: &str = "\
+    The members run different code. If the new code corrects a class or a command, finish the rollout: the \
+    replicas heal once all members run it. If the command was not meant to change, roll the release back";
 
 pub(super) fn hung(node_id: &NodeId, objects: &RunningObjects) -> Vec<Reason> {
     let reason = |object: &RunningObject| {
@@ -40,12 +47,17 @@ pub(super) fn slow_commands(node_id: &NodeId, objects: &RunningObjects) -> Vec<R
 }
 
 /// Explains the objects that have failed.
-pub(super) fn isolated(NodeView { config, replica, objects, .. }: NodeView<'_>) -> Vec<Reason> {
+pub(super) fn isolated(view: NodeView<'_>) -> Vec<Reason> {
+    let NodeView { config, replica, objects, .. } = view;
     let reason = |object: &RunningObject| {
         let detail = format!("This node has halted the object {}: {}", object.name(), object.failure()?);
         let mut advice = format!("No command is lost. {}", healing_advice(replica));
         if let Some(found) = replica.object_divergence() {
-            advice += &format!(" {}.", diverged_advice(Some(object.name()), replica, found));
+            let remedy = match different_code(view, object) {
+                Some(_) => ROLLOUT_ADVICE.to_owned(),
+                None => diverged_advice(Some(object.name()), replica, found),
+            };
+            advice += &format!(" {remedy}.");
         }
         Some(Reason::about(&config.node_id, "object_failed", detail, advice))
     };

@@ -276,3 +276,17 @@ fn a_store_that_is_nearly_full_is_named() {
     };
     assert_eq!((codes(0), codes(20), codes(10)), (vec![], vec![], vec!["near_limit"]));
 }
+
+#[test]
+fn a_new_node_says_once_which_peers_to_start() {
+    let replica = receiving(&["a", "b", "c"], []);
+    let mut config = Config::new(id("a"), 1);
+    let text = |config: &Config| {
+        let reason = lost_data::standing(config, &replica).unwrap();
+        format!("{}. {}", reason.detail, reason.advice)
+    };
+    config.peers = crate::settings::config::documented_cluster();
+    assert_eq!(text(&config).matches("Start ").count(), 1, "{}", text(&config));
+    config.peers.clear();
+    assert!(text(&config).contains(". Start b, c. A new cluster forms"), "{}", text(&config));
+}

@@ -29,7 +29,7 @@ use crate::server::http::connections::Connections;
 use crate::server::http::cors::{CorsAccess, OriginPolicy};
 use crate::server::http::handler::{CallFuture, Handler, requests_upgrade};
 use crate::server::http::input::{self, MediaType};
-use crate::server::http::problem::Problem;
+use crate::server::http::problem::{Code, Problem};
 use crate::server::http::query::{Param, Query};
 use crate::server::http::response::{self, Body, Response};
 use crate::server::http::route_metrics;
@@ -116,6 +116,14 @@ impl Api {
         self.finish(Some(route), parts, self.dispatch(call).await, connection)
     }
 
+    /// Adds the cause of a timeout, if it is known.
+    pub(super) fn with_cause(&self, mut problem: Problem) -> Problem {
+        if problem.code == Code::Timeout && self.node.is_catching_up() {
+            problem.detail += ". This node is still catching up with the cluster: use another member";
+        }
+        problem
+    }
+
     /// Completes and records the response to a request.
     fn finish(
         &self,
@@ -124,7 +132,8 @@ impl Api {
         result: Result<Response, Problem>,
         connection: &ConnectionState,
     ) -> Response {
-        let mut response = result.unwrap_or_else(|mut problem| {
+        let mut response = result.unwrap_or_else(|problem| {
+            let mut problem = self.with_cause(problem);
             problem.detail += Cow::from(self.node.error_suffix(problem.reason));
             connection.bounds().counted(&problem).response()
         });

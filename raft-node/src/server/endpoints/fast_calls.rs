@@ -101,7 +101,7 @@ pub(super) fn answer<'a>(
     async move {
         let reply = match try_respond(api, &mut call, route, credentials).await {
             Ok(reply) => reply,
-            Err(problem) => api.connections.bounds().counted(&problem).response().into(),
+            Err(problem) => api.connections.bounds().counted(&api.with_cause(problem)).response().into(),
         };
         api.count(Some(route), reply.status, began.elapsed());
         reply
