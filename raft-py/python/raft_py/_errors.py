@@ -78,6 +78,8 @@ class DataDirectoryError(RaftError, OSError):
     """The data directory cannot be used: another process uses it, or it is not writable."""
 
     code = "data_directory"
+    # The native module sets this if another node has locked the directory.
+    _is_in_use = False
 
 
 class DamagedError(RaftError):

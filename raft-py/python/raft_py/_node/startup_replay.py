@@ -1,24 +1,45 @@
-"""Waits until the objects of a single node have replayed its log and migrated.
-
-Local reads would otherwise see an empty or outdated object. A node with peers cannot wait for this, because
-it needs a quorum to learn what is committed, and the program may start the peers next.
-"""
+"""Waits for the part of a start that runs in the background: the restore of the snapshot, and the replay."""
 
 from __future__ import annotations
 
+import contextlib
 import time
 from collections.abc import Mapping
 from typing import Any
 
-from raft_py import _native
-from raft_py._errors import RETRY_DELAY, RaftError, RaftTimeoutError
+from raft_py import _native, _threads
+from raft_py._errors import RETRY_DELAY, FailedError, RaftError, RaftTimeoutError
 from raft_py._log import LOG, warn_visibly
 
 _MIN_STATUS_TIMEOUT = 0.25
+_RESTORE_POLL_SECONDS = 0.005
+
+
+def check_restore(node: _native.Node, deadline: float) -> None:
+    """Raises FailedError if the node fails to restore its snapshot before the deadline.
+
+    Once the log has been compacted, only the snapshot shows that the program lacks an object or a version.
+    """
+    failure = None
+    # The restore takes long, or the node has stopped, which its calls will report.
+    with contextlib.suppress(RaftError):
+        while time.monotonic() < deadline:
+            status = node.status(max(deadline - time.monotonic(), _MIN_STATUS_TIMEOUT))
+            if (failure := status.get("failed")) or status["last_applied"] >= status["snapshot_index"]:
+                break
+            _threads.sleep(_RESTORE_POLL_SECONDS)
+    if failure:
+        raise FailedError(f"{status['node_id']} cannot start: {failure}")
 
 
 def wait_for_replay(node: _native.Node, deadline: float) -> None:
-    """Warns instead of raising after a failure or at the deadline, because a repair needs a running node."""
+    """Waits until the objects of a single node have replayed its log and migrated.
+
+    Local reads would otherwise see an empty or outdated object. A node with peers cannot wait for this,
+    because it needs a quorum to learn what is committed, and the program may start the peers next.
+
+    Warns instead of raising after a failure or at the deadline, because a repair needs a running node.
+    """
     starting: list[str] = []
     try:
         while True:

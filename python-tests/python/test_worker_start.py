@@ -1,0 +1,118 @@
+"""Workers whose node cannot start raise its error, and do not take each other for the node's host."""
+
+import subprocess
+import sys
+from collections.abc import Iterator
+from contextlib import ExitStack
+from pathlib import Path
+from typing import Any
+
+import pytest
+from raft_harness import TIMEOUT, Process, eventually
+from raft_harness.cli import raft_server
+from raft_harness.ports import free_ports
+from raft_harness.python_binding import environment
+from raft_harness.web_servers import kill_group
+from raft_py import DataDirectoryError, FailedError, RaftNode
+from raft_py.batteries import ReplCounter
+
+WORKER = """
+import sys
+from raft_py import RaftError, RaftNode
+from raft_py.batteries import ReplCounter
+
+node = RaftNode(**{settings}, shared={{name: ReplCounter() for name in {names}}}, workers=True)
+print("loaded", flush=True)
+sys.stdin.readline()
+try:
+    node.start()
+    print("result: started", flush=True)
+except RaftError as error:
+    print("result:", error, flush=True)
+sys.stdin.read()
+"""
+
+
+@pytest.fixture
+def settings(tmp_path: Path) -> dict[str, Any]:
+    (port,) = free_ports(1)
+    peers, data_dir = {"a": f"127.0.0.1:{port}"}, str(tmp_path / "a")
+    return {"node_id": "a", "port": port, "peers": peers, "data_dir": data_dir, "request_timeout": TIMEOUT}
+
+
+@pytest.fixture
+def cleanup() -> Iterator[ExitStack]:
+    with ExitStack() as stack:
+        yield stack
+
+
+def add_coupons(settings: dict[str, Any], is_compacted: bool) -> None:
+    """Runs the later release. A restored directory has no log entries, like one whose log was compacted."""
+    coupons, data_dir = ReplCounter(), Path(settings["data_dir"])
+    backup = data_dir.with_name("backup")
+    with RaftNode(**settings, shared={"visits": ReplCounter(), "coupons": coupons}) as node:
+        coupons.inc()
+        assert raft_server("backup", "--output", backup, "--endpoints", node.address).code == 0
+    if is_compacted:
+        data_dir.rename(data_dir.with_name("old"))
+        assert raft_server("restore", backup, "a", settings["peers"]["a"], "--data-dir", data_dir).code == 0
+
+
+def start_together(settings: dict[str, Any], names: list[str], cleanup: ExitStack) -> list[str]:
+    """Starts four workers at the same moment, and returns what each says about its start."""
+    command = [sys.executable, "-c", WORKER.format(settings=settings, names=names)]
+    logs = [Path(settings["data_dir"]).with_name(f"worker{n}.log") for n in range(4)]
+    workers = [Process(command, log, env=environment(), stdin=subprocess.PIPE) for log in logs]
+    for worker in workers:
+        cleanup.callback(kill_group, worker)
+    eventually(lambda: all("loaded" in it.output() for it in workers), "all have loaded")
+    for worker in workers:
+        worker.child.stdin.write(b"\n")
+        worker.child.stdin.flush()
+    results = lambda: [it.output().partition("result: ")[2] for it in workers]  # noqa: E731
+    eventually(lambda: all("\n" in it for it in results()), "all starts have ended")
+    return [it.partition("\n")[0] for it in results()]
+
+
+def test_a_worker_raises_if_only_the_snapshot_has_the_missing_object(settings: dict[str, Any]) -> None:
+    add_coupons(settings, is_compacted=True)
+    node = RaftNode(**settings, workers=True)
+    with pytest.raises(FailedError, match=r"a cannot start: .* and this node does not: keep the object"):
+        node.start()
+    coupons = ReplCounter()
+    with RaftNode(**settings, shared={"visits": ReplCounter(), "coupons": coupons}, workers=True):
+        assert coupons.inc() == 2
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("is_compacted", [False, True])
+def test_a_rollback_past_an_added_object(settings, cleanup, is_compacted: bool) -> None:
+    add_coupons(settings, is_compacted)
+    assert any(
+        "coupons, and this node does not" in it for it in start_together(settings, ["visits"], cleanup)
+    )
+
+
+@pytest.mark.full
+def test_a_restored_directory_with_the_usual_peers(settings, cleanup) -> None:
+    add_coupons(settings, is_compacted=True)
+    settings["peers"]["b"] = f"127.0.0.1:{free_ports(1)[0]}"
+    results = start_together(settings, ["visits", "coupons"], cleanup)
+    assert any("was restored from a backup" in it for it in results)
+
+
+@pytest.mark.full
+def test_workers_start_together_on_a_new_directory(settings, cleanup) -> None:
+    assert start_together(settings, ["visits"], cleanup) == ["started"] * 4
+
+
+@pytest.mark.full
+def test_only_a_locked_directory_is_marked_as_in_use(settings, tmp_path: Path) -> None:
+    other = {**settings, "port": free_ports(1)[0], "peers": None, "single": True}
+    with RaftNode(**settings) as node, pytest.raises(DataDirectoryError) as locked:
+        RaftNode(**other).start(timeout=1)
+    assert locked.value._is_in_use, node
+    (file := tmp_path / "x is in use by y").touch()
+    with pytest.raises(DataDirectoryError, match="is a file") as unusable:
+        RaftNode(**{**other, "data_dir": file}, workers=True).start()
+    assert not unusable.value._is_in_use
