@@ -8,6 +8,7 @@ import pytest
 from raft_harness import eventually
 from raft_harness.celery_site import Site
 from raft_harness.python_binding import run
+from raft_harness.skip_report import require_packages
 from raft_harness.tiers import full
 from raft_py import RaftNode
 
@@ -38,6 +39,7 @@ QUEUE = "celery/queues/celery"
 
 
 def output_of(program: str, library: str, node: RaftNode) -> list[str]:
+    require_packages(library, "celery")
     done = run(f"{LIBRARIES[library]}\nADDRESS = {node.address!r}\n{SETUP}{program}", 120)
     assert (done.returncode, done.stderr) == (0, "")
     return done.stdout.split()
