@@ -43,6 +43,16 @@ pub fn forced_for(bug: Bug) -> &'static [Fault] {
         Bug::FailedObjectBlocksInstall | Bug::HealingDropsLaterCommands | Bug::HealingLosesResponses => {
             &[Fault::HungObject]
         }
+        Bug::DeposedLeaderSnapshotTaken => &[
+            Fault::Duplicate,
+            Fault::Late,
+            Fault::Delay,
+            Fault::TakeSnapshot,
+            Fault::Wipe,
+            Fault::Crash,
+            Fault::CrashLeader,
+            Fault::Transfer,
+        ],
         Bug::RemovedHeard => &[Fault::RemoveMember, Fault::RemoveCutOff],
         Bug::RefusedRenewalsEndLease => &[Fault::FullDisk],
         _ => &[],
