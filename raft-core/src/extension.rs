@@ -29,7 +29,7 @@ impl Extension {
     pub(crate) fn level(&self) -> Level {
         match self {
             Extension::ReadmissionRequest(_) | Extension::ReadmissionVote(_) => Level::REVISION_BUMPS,
-            Extension::Healing(_, HealingMessage::FollowerIsolated) => Level::ISOLATED_FOLLOWERS,
+            Extension::Healing(_, HealingMessage::FollowerHalted) => Level::HALTED_FOLLOWERS,
             Extension::Healing(..) => Level::OBJECT_HEALING,
             Extension::Comparison(_) => Level::SNAPSHOT_DIGESTS,
             Extension::SyncTime(_) => Level::SYNC_TIMES,
@@ -71,13 +71,13 @@ pub(crate) enum HealingMessage {
     ChunkRequest { snapshot: EntryId, offset: u64 },
     /// An object of the leader has failed or is outvoted. A voter whose objects have reached this index
     /// should take over.
-    LeaderIsolated(LogIndex),
+    LeaderHalted(LogIndex),
     /// The leader's recent checksums, for a follower whose state hash differs.
     Checksums(PartChecksums),
     /// The follower's response.
     Differences(PartDifferences),
-    /// The response to `LeaderIsolated` of a follower that has an isolated object too. All members get it.
-    FollowerIsolated,
+    /// The response to `LeaderHalted` of a follower that has a halted object too. All members get it.
+    FollowerHalted,
 }
 
 /// The messages of `replica/snapshots/comparison.rs`.

@@ -338,7 +338,7 @@ impl Level {
 
     /// Followers report that they cannot replace a leader whose object has failed. This needs only the two
     /// peers to understand it.
-    pub(crate) const ISOLATED_FOLLOWERS: Level = Level(8);
+    pub(crate) const HALTED_FOLLOWERS: Level = Level(8);
 
     /// The highest level that this release understands.
     pub const LATEST: Level = Level::STEPWISE_MIGRATIONS;

@@ -79,7 +79,7 @@ impl Machine {
         self.call(|host| bytes(&call_user_code(host, "inspect", (request,))?))
     }
 
-    /// Calls Python. The text of an exception is the reason why the object is isolated.
+    /// Calls Python. The text of an exception is the reason why the object is halted.
     pub(crate) fn call<R>(&self, work: impl FnOnce(&Bound<'_, PyAny>) -> PyResult<R>) -> Result<R, String> {
         let done = interpreter_access::attach(|py| {
             work(self.host.bind(py)).map_err(|error| {

@@ -247,12 +247,12 @@ impl Consensus {
         if *id == self.id || !self.may_be_the_disk_of(id, disk.incarnation) {
             return;
         }
-        let was_gone_back = self.is_gone_back(id);
+        let was_rolled_back = self.is_gone_back(id);
         self.disks.is_unstored |= self.disks.known.note(id, disk);
         if !self.is_gone_back(id) {
             return;
         }
-        if !was_gone_back {
+        if !was_rolled_back {
             self.share_disks_with(id);
         }
         if let RoleState::PreCandidate(votes) | RoleState::Candidate(votes) = &mut self.role {

@@ -461,8 +461,8 @@ impl CompositeMachine {
     }
 
     /// Whether an object waits for a snapshot to replace its state.
-    pub(crate) fn has_isolated(&self) -> bool {
-        self.object_queues.iter().any(ObjectQueue::is_isolated)
+    pub(crate) fn has_halted(&self) -> bool {
+        self.object_queues.iter().any(ObjectQueue::is_halted)
     }
 
     /// Returns the sum of the parts' digests after the entry that was dispatched last. An object that is

@@ -43,7 +43,7 @@ pub(crate) struct ObjectQueue {
     /// Whether neither a command nor a snapshot has reached the object on this server.
     pub(crate) is_new: bool,
     pub(super) machine: Box<dyn StateMachine>,
-    /// Steps other than commands are taken as soon as they are first, unless the object is isolated.
+    /// Steps other than commands are taken as soon as they are first, unless the object is halted.
     steps: VecDeque<(LogIndex, ObjectTask)>,
     /// On how many of the first steps the object works, on another thread: commands, or one version.
     submitted: usize,
@@ -61,7 +61,7 @@ pub(crate) struct ObjectQueue {
     /// If so, the state machine gets no more work.
     pub(crate) is_removed: bool,
     /// How far the object had applied the log, if it takes no steps until a snapshot replaces its state.
-    isolated_at: Option<LogIndex>,
+    halted_at: Option<LogIndex>,
     pub(super) checksums: RecentChecksums,
 }
 
@@ -84,7 +84,7 @@ impl ObjectQueue {
             records: None,
             rejections: Rejections::default(),
             is_removed: false,
-            isolated_at: None,
+            halted_at: None,
             checksums: RecentChecksums::default(),
         }
     }
@@ -96,7 +96,7 @@ impl ObjectQueue {
 
     /// The index up to which the object has done its work, if the log was dispatched up to `handed_out`.
     pub(crate) fn applied(&self, handed_out: LogIndex) -> LogIndex {
-        self.isolated_at.or_else(|| self.steps.front().map(|(first, _)| first.prev())).unwrap_or(handed_out)
+        self.halted_at.or_else(|| self.steps.front().map(|(first, _)| first.prev())).unwrap_or(handed_out)
     }
 
     pub(crate) fn has_failed(&self) -> bool {
@@ -107,13 +107,13 @@ impl ObjectQueue {
         self.machine.is_on_disk()
     }
 
-    pub(crate) fn is_isolated(&self) -> bool {
-        self.isolated_at.is_some()
+    pub(crate) fn is_halted(&self) -> bool {
+        self.halted_at.is_some()
     }
 
     /// Queues all further steps until a snapshot replaces the state.
-    pub(crate) fn isolate(&mut self, handed_out: LogIndex) {
-        self.isolated_at = Some(self.applied(handed_out));
+    pub(crate) fn halt(&mut self, handed_out: LogIndex) {
+        self.halted_at = Some(self.applied(handed_out));
     }
 
     /// Makes the object fail because its state is wrong. Returns false if no snapshot could heal it.
@@ -139,7 +139,7 @@ impl ObjectQueue {
 
     /// Whether the dispatched entries have no outcome for the object's next command.
     fn is_next_undecided(&self) -> bool {
-        !self.is_isolated() && self.steps.front().is_some_and(|(index, _)| self.is_undecided(*index))
+        !self.is_halted() && self.steps.front().is_some_and(|(index, _)| self.is_undecided(*index))
     }
 
     /// Whether the object is idle until a later entry brings the record of its next command.
@@ -168,7 +168,7 @@ impl ObjectQueue {
     /// Takes a step that is not a command, at once if no command waits. Returns the digest if the step has
     /// found one.
     pub(super) fn add(&mut self, index: LogIndex, step: ObjectTask) -> Option<u64> {
-        if self.steps.is_empty() && !self.is_isolated() {
+        if self.steps.is_empty() && !self.is_halted() {
             return self.take(index, &step);
         }
         self.steps.push_back((index, step));
@@ -208,7 +208,7 @@ impl ObjectQueue {
         found: &mut Vec<(LogIndex, ObjectResult)>,
     ) {
         let is_no_command = |(_, step): &mut (LogIndex, ObjectTask)| !matches!(step, ObjectTask::Command(_));
-        while !self.steps.is_empty() && !self.is_isolated() {
+        while !self.steps.is_empty() && !self.is_halted() {
             if self.submitted == 0
                 && let Some((index, step)) = self.steps.pop_front_if(is_no_command)
             {
@@ -271,7 +271,7 @@ impl ObjectQueue {
     /// Takes the object out of use, even if it hangs or has failed. Its queued commands get [`UNKNOWN`].
     pub(super) fn remove(&mut self) {
         (self.is_removed, self.version, self.submitted) = (true, 0, 0);
-        (self.records, self.isolated_at, self.timers_of) = (None, None, Term::default());
+        (self.records, self.halted_at, self.timers_of) = (None, None, Term::default());
     }
 
     /// Abandons the snapshot, whether or not the object has reached its mark.
@@ -308,7 +308,7 @@ impl ObjectQueue {
     }
 
     fn resume(&mut self, version: u32) {
-        (self.submitted, self.is_frozen, self.isolated_at, self.is_new) = (0, false, None, false);
+        (self.submitted, self.is_frozen, self.halted_at, self.is_new) = (0, false, None, false);
         self.checksums.clear();
         if version > 1 {
             self.machine.version_raised(version);

@@ -280,7 +280,7 @@ impl<'a> Batch<'a> {
 
     #[inline(always)]
     fn done(&mut self, entry: &Entry, outcome: Option<Outcome>) {
-        if !self.backlog.is_empty() || self.machine.has_isolated() {
+        if !self.backlog.is_empty() || self.machine.has_halted() {
             return self.defer(entry, outcome);
         }
         let digest = self.digest_after(entry);

@@ -19,7 +19,7 @@
 //! trusted, because the next entries pass through the same memory. The failure does not touch the disk. After
 //! a restart, the server rebuilds its state from the log, whose records carry checksums.
 //!
-//! If only objects differ, the server isolates those instead (`object_divergence.rs`).
+//! If only objects differ, the server halts those instead (`object_divergence.rs`).
 //!
 //! Only the leader decides, and only its message makes a follower fail. Otherwise a leader with a wrong state
 //! would fail all its followers before it heard that they agree with each other. The follower compares its
@@ -223,7 +223,7 @@ impl Replica {
     }
 
     fn diverge(&mut self, divergence: Divergence, parts: Option<PartDifferences>) {
-        if parts.is_some_and(|parts| self.isolate_diverged(&divergence, &parts)) {
+        if parts.is_some_and(|parts| self.halt_diverged(&divergence, &parts)) {
             return self.comparison.peers.clear();
         }
         let reason = alloc::format!("{divergence}");

@@ -60,8 +60,8 @@ impl Replica {
                 self.queue_chunk(from, *snapshot, *offset)
             }
             HealingMessage::Differences(parts) if leads => self.handle_differences(from, parts),
-            HealingMessage::LeaderIsolated(index) if follows => self.handle_isolated_leader(from, *index),
-            HealingMessage::FollowerIsolated => self.note_isolated(from),
+            HealingMessage::LeaderHalted(index) if follows => self.handle_halted_leader(from, *index),
+            HealingMessage::FollowerHalted => self.note_halted(from),
             HealingMessage::Checksums(theirs) if follows => self.compare_checksums(from, theirs),
             _ => {}
         }

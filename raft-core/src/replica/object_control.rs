@@ -34,7 +34,7 @@ impl Replica {
             self.abandon_taking();
             self.abandon_healing_transfer();
             self.comparison = Default::default();
-            if !self.machine.has_isolated() {
+            if !self.machine.has_halted() {
                 self.end_healing();
             }
         }

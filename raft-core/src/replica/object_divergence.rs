@@ -1,7 +1,7 @@
 //! Limits a divergence (`divergence.rs`) to the objects that have caused it, from level 6.
 //!
 //! Before the leader decides which side is wrong, it sends the recent checksums of each part to the follower,
-//! which responds with the parts that differ. Unless the store is among them, the wrong side only isolates
+//! which responds with the parts that differ. Unless the store is among them, the wrong side only halts
 //! these objects, and heals them (`snapshots/healing.rs`). Its state hash is not compared meanwhile.
 //!
 //! If no checksum differs, the cause may precede a snapshot from which a server has started. The wrong side
@@ -22,7 +22,7 @@ use crate::types::{LogIndex, NodeId, Time};
 const QUOTED_BYTES: usize = 200;
 
 impl Replica {
-    /// How this server's state differs, while it has isolated objects for that reason.
+    /// How this server's state differs, while it has halted objects for that reason.
     #[must_use]
     pub fn object_divergence(&self) -> Option<&Divergence> {
         self.snapshots.healing.divergence.as_ref()
@@ -55,11 +55,11 @@ impl Replica {
         self.consensus.log.term_at(index).is_none_or(|term| term == self.consensus.term())
     }
 
-    /// Isolates the objects that differ. Returns false if that cannot repair the state.
-    pub(super) fn isolate_diverged(&mut self, divergence: &Divergence, parts: &PartDifferences) -> bool {
+    /// Halts the objects that differ. Returns false if that cannot repair the state.
+    pub(super) fn halt_diverged(&mut self, divergence: &Divergence, parts: &PartDifferences) -> bool {
         let includes_store = parts.iter().any(|part| part.name.is_empty());
         let is_unexplained =
-            parts.is_empty() && core::mem::replace(&mut self.snapshots.healing.has_isolated_all, true);
+            parts.is_empty() && core::mem::replace(&mut self.snapshots.healing.has_halted_all, true);
         if includes_store || is_unexplained {
             return false;
         }
@@ -71,7 +71,7 @@ impl Replica {
                 if !self.machine.object_queues[at].invalidate(&reason) {
                     return false;
                 }
-                self.isolate_object(at);
+                self.halt_object(at);
             }
         }
         self.abandon_taking();
@@ -81,7 +81,7 @@ impl Replica {
             self.snapshots.healing.overruled = Some((index, self.now));
         }
         self.consensus.has_wrong_hash = true;
-        self.machine.has_isolated()
+        self.machine.has_halted()
     }
 
     fn describe_divergence(&self, divergence: &Divergence, since: Option<LogIndex>) -> String {

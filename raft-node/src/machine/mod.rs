@@ -17,13 +17,13 @@
 //!
 //! # Failures
 //!
-//! If a state machine panics or returns an error, the node isolates it. Its commands and queries then fail,
+//! If a state machine panics or returns an error, the node halts it. Its commands and queries then fail,
 //! and the status reports `object_failed`. The store and the other objects continue. The node then restores
 //! the object from a healthy leader's snapshot. If it has failed everywhere, correct the code, and restart
 //! every node with it. In a program that is built with `panic = "abort"`, a panic ends the process instead.
 //!
 //! A restart replays the log since the last snapshot. If a command then has another result than before, the
-//! node isolates the state machine too.
+//! node halts the state machine too.
 //!
 //! # Versions
 //!

@@ -78,7 +78,7 @@ pub(crate) struct RunningObject {
     is_removed: watch::Sender<bool>,
     /// Its directory, if the node has a data directory.
     place: DirectoryLocation,
-    /// Why it is isolated.
+    /// Why it is halted.
     failure: watch::Sender<Option<String>>,
     /// The commands and queries of this node's callers that wait for it.
     requests: AtomicUsize,
@@ -214,7 +214,7 @@ impl RunningObject {
         self.failure.borrow().is_some()
     }
 
-    /// Returns why the object is isolated, if it is.
+    /// Returns why the object is halted, if it is.
     pub(crate) fn failure(&self) -> Option<String> {
         self.failure.borrow().clone()
     }
@@ -223,14 +223,14 @@ impl RunningObject {
         self.failure.send_replace(reason);
     }
 
-    /// Returns the reason once the object is isolated.
+    /// Returns the reason once the object is halted.
     pub(crate) async fn until_failed(&self) -> String {
         let mut failure = self.failure.subscribe();
         // Cannot fail: the sender lives as long as this.
         failure.wait_for(Option::is_some).await.ok().and_then(|reason| reason.clone()).unwrap_or_default()
     }
 
-    /// Returns once the object is not isolated.
+    /// Returns once the object is not halted.
     pub(crate) async fn until_healed(&self) {
         // Cannot fail: the sender lives as long as this.
         let _ = self.failure.subscribe().wait_for(Option::is_none).await;
@@ -370,7 +370,7 @@ impl RunningObjects {
         self.iter().filter_map(ask).collect()
     }
 
-    /// Whether an object that is isolated can expect a healthy replica's snapshot soon.
+    /// Whether an object that is halted can expect a healthy replica's snapshot soon.
     pub(crate) fn expects_healing(&self) -> bool {
         *self.expects_healing.borrow()
     }

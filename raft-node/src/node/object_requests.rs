@@ -57,7 +57,7 @@ impl Node {
         self.check_size("the command", command.len())?;
         let since = object.app.as_ref().map_or(Ok(1), |app| (app.since)(&command));
         let since = since.map_err(RequestError::Invalid)?;
-        check_not_isolated(object)?;
+        check_not_halted(object)?;
         let _request = object.begin_request();
         if object.current() < since.max(1) {
             let budget = self.budget(options.timeout);
@@ -77,7 +77,7 @@ impl Node {
             outcome = self.commit(command.clone(), &options) => outcome?,
             Ok(outcome) = resent, if may_resend => outcome,
             reason = object.until_failed() => {
-                return Err(RequestError::FailedMeanwhile { reason: isolated(object, &reason) });
+                return Err(RequestError::FailedMeanwhile { reason: halt_reason(object, &reason) });
             }
         };
         let answer = session_result(&outcome)?.clone();
@@ -487,15 +487,15 @@ fn removed(object: &RunningObject) -> RequestError {
     RequestError::OtherStateMachine { running, wanted: "a removed object" }
 }
 
-pub(super) fn check_not_isolated(object: &RunningObject) -> Result<(), RequestError> {
+pub(super) fn check_not_halted(object: &RunningObject) -> Result<(), RequestError> {
     object.failure().map_or(Ok(()), |reason| Err(halted(object, &reason)))
 }
 
 fn halted(object: &RunningObject, reason: &str) -> RequestError {
-    RequestError::Failed { reason: isolated(object, reason) }
+    RequestError::Failed { reason: halt_reason(object, reason) }
 }
 
-fn isolated(object: &RunningObject, reason: &str) -> String {
+fn halt_reason(object: &RunningObject, reason: &str) -> String {
     format!("a state machine has failed on this node: it has halted the object {}: {reason}", object.name())
 }
 

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use super::availability::Unavailable;
-use super::object_requests::check_not_isolated;
+use super::object_requests::check_not_halted;
 use super::timeouts::within;
 use super::{Node, ReadOptions};
 use crate::api::error::RequestError;
@@ -38,7 +38,7 @@ impl Node {
     /// every other voter, so none of them may be restarted. `GET /readyz` asks the same.
     ///
     /// After a start, every object must first restore its snapshot and replay the log, or heal. From then
-    /// on, this does not wait for one that is slow, or for a shared one that hangs or is isolated.
+    /// on, this does not wait for one that is slow, or for a shared one that hangs or is halted.
     ///
     /// # Errors
     /// The reason why that does not happen in time.
@@ -56,14 +56,14 @@ impl Node {
         if object.blocks_reads() {
             return Err(Unready::Stuck(self.explain().await.summary));
         }
-        check_not_isolated(object).map_err(Unready::Request)
+        check_not_halted(object).map_err(Unready::Request)
     }
 
     async fn check_objects(&self, timeout: Duration) -> Result<(), Unready> {
         let began = Instant::now();
         self.catch_up_objects(timeout).await.map_err(Unready::Request)?;
         if let Some(object) = self.await_replay(timeout.saturating_sub(began.elapsed())).await {
-            check_not_isolated(object).map_err(Unready::Request)?;
+            check_not_halted(object).map_err(Unready::Request)?;
             return Err(Unready::Stuck(format!("the object {} has not replayed the log yet", object.name())));
         }
         self.check_default_object().await

@@ -33,7 +33,7 @@
 //! | property | it fails when |
 //! | --- | --- |
 //! | Answers | a request gets a second response, or one from another process; or a task's result is untrue |
-//! | Went Back | a server was told that its disk was rolled back, and participates as before |
+//! | Disk Rollback | a server was told that its disk was rolled back, and participates as before |
 //! | Level | a leader raises the cluster version before every member has reported support for it |
 //! | Replay | a recording, replayed from a checkpoint, ends in another state than its process |
 //! | Monotonic Reads | a restarted server serves a state from before its stored commit index |

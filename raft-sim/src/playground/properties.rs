@@ -32,7 +32,7 @@ pub(super) fn rule(property: &str) -> &'static str {
         "State Hash" | "Strict Order" => "Servers that have applied the same entries have the same state.",
         "Snapshot" => "A snapshot has the state at its index, and is on disk before it replaces the log.",
         "Damage" | "Snapshot Damage" => "A server detects corrupt or missing data at startup.",
-        "Went Back" => "A server whose disk was rolled back does not vote until it is admitted again.",
+        "Disk Rollback" => "A server whose disk was rolled back does not vote until it is admitted again.",
         "Hung Disk" => "A leader whose disk hangs gives up its leadership.",
         "Level" | "First Release" | "Naming" => "A member gets nothing that its release cannot read.",
         "Transactions" | "Listing" => "The store's results match those of a reference model.",

@@ -47,7 +47,7 @@ impl World {
             self.end_objects();
         }
         self.pass_until("remembers how far its members' disks have come", World::know_their_disks);
-        self.pass_until("notices that a member's disk went back in time", World::knows_all_losses);
+        self.pass_until("notices that a member's disk was rolled back", World::knows_all_losses);
         self.capture_end();
         self.history.check(self.checks.executed(), self.upgrades(), self.plan.keys, &self.times);
         self.check_etcd();

@@ -399,7 +399,11 @@ impl World {
             Notice::Diverged(_) => self.on_divergence_detected(at),
             Notice::WentBack { .. } => {
                 let rolled_back = self.nodes[at].was_rolled_back;
-                assert!(rolled_back, "Went Back: n{} is told so of its disk, and that is as it was", at + 1);
+                assert!(
+                    rolled_back,
+                    "Disk Rollback: n{} is told so of its disk, and that is as it was",
+                    at + 1
+                );
             }
             Notice::LevelRaised { level } => self.nodes[at].cluster_level = *level,
             Notice::FormerMember { peer, address } => self.notify_removed(at, peer, address),

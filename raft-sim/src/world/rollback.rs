@@ -359,7 +359,7 @@ impl World {
         let takes_part = replica.consensus().admission().is_admitted();
         assert!(
             !takes_part,
-            "Went Back: {} was told that its disk went back, and takes part as before",
+            "Disk Rollback: {} was told that its disk was rolled back, and participates as before",
             node.id
         );
     }

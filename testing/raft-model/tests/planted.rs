@@ -93,7 +93,7 @@ fn reads() {
 fn rollbacks() {
     let base = Bounds::of(Scenario::Rollback);
     // With this bug no peer warns the server, so the scenario misses its goal.
-    let missed = explore(Bug::DiskWentBackUnnoticed, base).never_seen;
+    let missed = explore(Bug::DiskRollbackUnnoticed, base).never_seen;
     assert_eq!(missed, ["the server is a voter again, with a new incarnation"]);
     caught(Bug::ToldAndVotes, base, &[Rule::RollbackRemembered]);
     let restarts = Bounds { faults: 3, crashes: 2, slow_disks: 0, step_downs: 0, ..base };

@@ -92,7 +92,7 @@ impl Replica {
         let (own, snapshots) = (&self.consensus.id, self.snapshots());
         if !self.consensus.leads() || repair.term != Some(self.consensus.term()) {
             Err(format!("{own} has lost its leadership. Check that it still has the right state, and retry"))
-        } else if self.machine.has_isolated() {
+        } else if self.machine.has_halted() {
             Err(format!("{own} has a halted object, so no replica can heal from it: see `client why`"))
         } else if !self.heals_objects() || self.consensus.level() < Level::OBJECT_REPAIR {
             Err(format!("a repair needs snapshots, and cluster version {}", Level::OBJECT_REPAIR))

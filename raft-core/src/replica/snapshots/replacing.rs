@@ -61,7 +61,7 @@ impl Replica {
     pub(super) fn may_replace(&self) -> bool {
         let awaits_answers =
             self.submitted.is_some() || !(self.backlog.is_empty() || self.machine.run_independently());
-        let is_busy = self.snapshots.is_under_way() || awaits_answers || self.machine.has_isolated();
+        let is_busy = self.snapshots.is_under_way() || awaits_answers || self.machine.has_halted();
         let min_index = self.snapshots.marks.min_index.max(LogIndex(1));
         !is_busy && self.handed_out >= min_index && self.machine.takes_snapshots()
     }
@@ -79,7 +79,7 @@ impl Replica {
     #[doc(hidden)]
     pub fn begin_local_snapshot(&mut self) -> bool {
         let is_idle = self.may_replace() && self.consensus.next_snapshot.is_none() && self.failed.is_none();
-        is_idle && !self.machine.has_isolated() && self.snapshot_applied_state().is_some()
+        is_idle && !self.machine.has_halted() && self.snapshot_applied_state().is_some()
     }
 
     /// Begins a snapshot of what is applied, and returns its last entry.

@@ -329,7 +329,7 @@ impl Replica {
     pub(super) fn put_mark_if_idle(&mut self) {
         if self.consensus.next_snapshot.is_none()
             && !self.consensus.is_transferring()
-            && !self.machine.has_isolated()
+            && !self.machine.has_halted()
         {
             self.put_mark();
         }

@@ -53,7 +53,7 @@ const EXACT_MARKER: u8 = 0x1c;
 ///
 /// Later code must read all earlier commands and snapshots: the log and the other nodes have them. So give
 /// new fields `#[serde(default)]`, and renamed ones an `alias`. A node that finds a command in its log that
-/// it cannot read isolates the object, and loses nothing.
+/// it cannot read halts the object, and loses nothing.
 ///
 /// Restoring a snapshot replaces the whole value, which resets each field with `#[serde(skip)]`. So keep
 /// channels and other handles outside, and use [`Replicated::changes`](crate::Replicated::changes).

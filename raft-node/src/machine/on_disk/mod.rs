@@ -128,7 +128,7 @@ pub trait OnDisk: Send + 'static {
     /// Applies commands in order and returns one answer for each.
     ///
     /// # Errors
-    /// Why it cannot continue. The node then isolates it. A failure of this host, such as a full disk, must
+    /// Why it cannot continue. The node then halts it. A failure of this host, such as a full disk, must
     /// be an error and not an answer: the other nodes would answer differently.
     fn apply(&mut self, batch: &[Committed<'_>]) -> Result<Vec<Bytes>, String>;
 
@@ -142,7 +142,7 @@ pub trait OnDisk: Send + 'static {
     /// hexadecimal digits. A power failure may undo the transaction, but only as a whole.
     ///
     /// # Errors
-    /// Why it cannot continue. The node then isolates it.
+    /// Why it cannot continue. The node then halts it.
     fn save(&mut self, mark: &str) -> Result<(), String>;
 
     /// Returns a task that writes the saved state, with its mark, to an empty directory. It may create files
@@ -186,7 +186,7 @@ pub trait OnDisk: Send + 'static {
     /// is then that of the version already, so do not convert it twice.
     ///
     /// # Errors
-    /// Why it cannot continue. The node then isolates it.
+    /// Why it cannot continue. The node then halts it.
     fn run_version(&mut self, version: u32) -> Result<(), String> {
         let _ = version;
         Ok(())

@@ -8,7 +8,7 @@ use crate::blocking::{Administration, Node, Store, Value};
 use crate::machine::{Committed, Machine, StateMachine};
 
 #[test]
-fn a_replay_with_another_result_isolates_the_object() {
+fn a_replay_with_another_result_halts_the_object() {
     let dir = tempfile::tempdir().unwrap();
     let config = alone(dir.path());
     let start = |value| {
@@ -50,7 +50,7 @@ impl StateMachine for PanicsInRestore {
 }
 
 #[test]
-fn a_panic_in_a_restore_isolates_the_object() {
+fn a_panic_in_a_restore_halts_the_object() {
     let dir = tempfile::tempdir().unwrap();
     let config = alone(dir.path());
     let start =

@@ -65,9 +65,9 @@ pub(super) fn of(view: NodeView<'_>) -> Explanation {
     reasons.extend(others(consensus).filter_map(|peer| forks::peer_forked(consensus, peer)));
     reasons.extend(forks::second_cluster(consensus));
     let hung = state_machines::hung(&config.node_id, view.objects);
-    let isolated = state_machines::isolated(view);
-    let replies = hung.is_empty() && isolated.is_empty();
-    reasons.extend(isolated.into_iter().chain(hung).chain(state_machines::failed_upgrades(view)));
+    let halted = state_machines::halted(view);
+    let replies = hung.is_empty() && halted.is_empty();
+    reasons.extend(halted.into_iter().chain(hung).chain(state_machines::failed_upgrades(view)));
     reasons.extend(state_machines::store_waits(view));
     reasons.extend(disks::hung_disk(&config.node_id, replica.disk_health(), now));
     reasons.extend(disks::data_gone(&config.node_id, replica.disk_health()));

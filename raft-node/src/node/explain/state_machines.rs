@@ -1,4 +1,4 @@
-//! Explains custom state machines that are slow, hung or isolated, or that the cluster does not run yet.
+//! Explains custom state machines that are slow, hung or halted, or that the cluster does not run yet.
 
 use raft_core::parts::ObjectStatus;
 use raft_core::replica::{Migration, Replica};
@@ -47,7 +47,7 @@ pub(super) fn slow_commands(node_id: &NodeId, objects: &RunningObjects) -> Vec<R
 }
 
 /// Explains the objects that have failed.
-pub(super) fn isolated(view: NodeView<'_>) -> Vec<Reason> {
+pub(super) fn halted(view: NodeView<'_>) -> Vec<Reason> {
     let NodeView { config, replica, objects, .. } = view;
     let reason = |object: &RunningObject| {
         let detail = format!("This node has halted the object {}: {}", object.name(), object.failure()?);
@@ -108,9 +108,9 @@ pub(super) fn failed_upgrades(NodeView { config, replica, objects, .. }: NodeVie
         let detail = format!("The upgrade of {name} to version {version} has failed: {error}");
         Reason::about(&config.node_id, "upgrade_failed", detail, advice)
     };
-    // An isolated object does not learn whether a later attempt has succeeded.
-    let is_isolated = |name: &str| objects.iter().any(|object| object.name() == name && object.has_failed());
-    replica.failed_upgrades().filter(|(name, ..)| !is_isolated(name)).map(reason).collect()
+    // A halted object does not learn whether a later attempt has succeeded.
+    let is_halted = |name: &str| objects.iter().any(|object| object.name() == name && object.has_failed());
+    replica.failed_upgrades().filter(|(name, ..)| !is_halted(name)).map(reason).collect()
 }
 
 /// Explains the migrations that have to begin again, because their leader has stopped or was replaced.

@@ -36,7 +36,7 @@ class OnDisk(abc.ABC):
     @abc.abstractmethod
     def save(self, mark: str) -> None:
         """Commits all changes since the last `save`, together with the mark, in one transaction. An exception
-        isolates the object."""
+        halts the object."""
 
     @abc.abstractmethod
     def copy(self, folder: Path) -> None:

@@ -65,7 +65,7 @@ bugs! {
     SecondClusterFounded,
     /// A member whose disk was rolled back participates as before (paper §5.2: it has forgotten a vote or an
     /// entry).
-    DiskWentBackUnnoticed,
+    DiskRollbackUnnoticed,
     /// A server keeps voting after another member told it that its disk was rolled back.
     ToldAndVotes,
     /// A restarted server reports the cluster version that it has applied, not the stored one. A peer that
@@ -435,7 +435,7 @@ impl Bug {
 
     /// Bugs that show when a disk is rolled back. The scenarios of `raft-core` catch them too.
     pub const OF_DISKS: &[Bug] =
-        &[Bug::DiskWentBackUnnoticed, Bug::ToldAndVotes, Bug::DisksNotPassedOn, Bug::RunNotStored];
+        &[Bug::DiskRollbackUnnoticed, Bug::ToldAndVotes, Bug::DisksNotPassedOn, Bug::RunNotStored];
 
     /// The bugs around a sole voter with a peer list.
     pub const OF_SOLE_VOTERS: &[Bug] = &[

@@ -1,4 +1,4 @@
-//! Which objects are isolated after a comparison, and whether a failed object can expect to heal.
+//! Which objects are halted after a comparison, and whether a failed object can expect to heal.
 
 use super::*;
 use crate::consensus::Change;
@@ -35,8 +35,8 @@ fn a_leader_reports_each_difference_and_outvotes_only_objects_on_disk() {
 }
 
 #[test]
-fn a_follower_isolates_only_the_objects_that_its_leader_has_outvoted() {
-    for (level, from, term, outvoted, isolated) in [
+fn a_follower_halts_only_the_objects_that_its_leader_has_outvoted() {
+    for (level, from, term, outvoted, halted) in [
         (Level::SNAPSHOT_DIGESTS, "n2", 1, "bank", &["bank"][..]),
         (Level::LATEST, "n3", 1, "bank", &[]),
         (Level::LATEST, "n2", 0, "bank", &[]),
@@ -50,9 +50,9 @@ fn a_follower_isolates_only_the_objects_that_its_leader_has_outvoted() {
         let objects = vec![outvoted.into()];
         let verdict = ComparisonMessage::Outvoted { term: Term(term), at: Applied::default(), objects };
         server.receive_extension(from, Extension::Comparison(verdict));
-        let queues = server.replica.machine.object_queues.iter().filter(|it| it.is_isolated());
+        let queues = server.replica.machine.object_queues.iter().filter(|it| it.is_halted());
         let names: Vec<&str> = queues.map(|it| it.address.name()).collect();
-        assert_eq!(names, isolated, "{from} outvotes {outvoted} in term {term}");
+        assert_eq!(names, halted, "{from} outvotes {outvoted} in term {term}");
     }
 }
 
@@ -83,7 +83,7 @@ fn a_failed_follower_requests_a_snapshot_and_backs_off_after_an_attempt() {
 }
 
 #[test]
-fn healing_is_not_expected_while_an_isolated_leader_finds_no_successor() {
+fn healing_is_not_expected_while_a_halted_leader_finds_no_successor() {
     for has_failed in [false, true] {
         let mut server = follower(Level::LATEST, has_failed);
         for (millis, term, is_overdue) in
@@ -94,22 +94,22 @@ fn healing_is_not_expected_while_an_isolated_leader_finds_no_successor() {
             server.append(Term(term), []);
             let expected = !(has_failed && is_overdue);
             assert_eq!(server.replica.expects_healing(), expected, "at {millis} ms, failed: {has_failed}");
-            let isolated = HealingMessage::LeaderIsolated(LogIndex(1));
-            server.receive_extension("n2", Extension::Healing(Term(term), isolated));
+            let halted = HealingMessage::LeaderHalted(LogIndex(1));
+            server.receive_extension("n2", Extension::Healing(Term(term), halted));
         }
     }
 }
 
 #[test]
-fn healing_is_not_expected_once_each_other_voter_is_isolated_or_disconnected() {
+fn healing_is_not_expected_once_each_other_voter_is_halted_or_disconnected() {
     let healing = |message| Extension::Healing(Term(1), message);
     for is_connected in [true, false] {
         let mut server = follower(Level::LATEST, true);
-        server.receive_extension("n2", healing(HealingMessage::LeaderIsolated(LogIndex(1))));
-        assert_eq!(server.sent, ["n2", "n3"].map(|to| (node(to), healing(HealingMessage::FollowerIsolated))));
+        server.receive_extension("n2", healing(HealingMessage::LeaderHalted(LogIndex(1))));
+        assert_eq!(server.sent, ["n2", "n3"].map(|to| (node(to), healing(HealingMessage::FollowerHalted))));
         assert!(server.replica.expects_healing(), "n3 may take over");
         if is_connected {
-            server.receive_extension("n3", healing(HealingMessage::FollowerIsolated));
+            server.receive_extension("n3", healing(HealingMessage::FollowerHalted));
         } else {
             server.happens(Event::Disconnected { peer: node("n3"), process_died: false });
         }
@@ -118,7 +118,7 @@ fn healing_is_not_expected_once_each_other_voter_is_isolated_or_disconnected() {
 }
 
 #[test]
-fn a_follower_asks_its_isolated_leader_for_the_leadership_if_it_can_take_over() {
+fn a_follower_asks_its_halted_leader_for_the_leadership_if_it_can_take_over() {
     for (from, failed_at, is_full, asks) in
         [("n2", 1, false, true), ("n3", 1, false, false), ("n2", 2, false, false), ("n2", 1, true, false)]
     {
@@ -126,15 +126,15 @@ fn a_follower_asks_its_isolated_leader_for_the_leadership_if_it_can_take_over() 
         if is_full {
             server.happens(Event::DiskFull { reason: "full".into() });
         }
-        let isolated = HealingMessage::LeaderIsolated(LogIndex(failed_at));
-        server.receive_extension(from, Extension::Healing(Term(1), isolated));
+        let halted = HealingMessage::LeaderHalted(LogIndex(failed_at));
+        server.receive_extension(from, Extension::Healing(Term(1), halted));
         let transfer = asks.then(|| Task::Transfer { to: Some(node("n1")) });
         assert_eq!(server.tasks, transfer.as_slice(), "{from} failed at {failed_at}, full: {is_full}");
     }
 }
 
 #[test]
-fn an_isolated_object_gets_no_commands() {
+fn a_halted_object_gets_no_commands() {
     let mut server = follower(Level::LATEST, true);
     server.commit(Term(1), [command(address("bank").command(b"one"))]);
     assert_eq!(server.replica.machine.object_queues[0].waiting().0, 1);
@@ -148,7 +148,7 @@ fn a_repair_does_not_wait_for_the_backoff_of_an_earlier_one() {
         let objects = vec!["bank".into()];
         let verdict = ComparisonMessage::Outvoted { term: Term(1), at: Applied::default(), objects };
         server.receive_extension("n2", Extension::Comparison(verdict));
-        assert!(server.replica.machine.has_isolated() && server.replica.healing_backoff().is_zero());
+        assert!(server.replica.machine.has_halted() && server.replica.healing_backoff().is_zero());
         server.replica.end_healing();
     }
 }

@@ -82,7 +82,7 @@ impl Follower {
     }
 
     fn is_halted(&self) -> bool {
-        self.server.replica.machine.has_isolated()
+        self.server.replica.machine.has_halted()
     }
 
     fn win_election(&mut self) {
@@ -134,14 +134,11 @@ fn a_restore_survives_the_election_of_another_leader() {
 fn a_restore_survives_the_own_election() {
     let mut follower = Follower::restoring();
     follower.win_election();
-    let offers_leadership = |(_, it): &(NodeId, Extension)| {
-        matches!(it, Extension::Healing(_, HealingMessage::LeaderIsolated(_)))
-    };
+    let offers_leadership =
+        |(_, it): &(NodeId, Extension)| matches!(it, Extension::Healing(_, HealingMessage::LeaderHalted(_)));
     assert!(follower.server.sent.iter().any(offers_leadership), "a healthy voter could serve sooner");
     for peer in ["n2", "n3"] {
-        follower
-            .server
-            .receive_extension(peer, Extension::Healing(Term(2), HealingMessage::FollowerIsolated));
+        follower.server.receive_extension(peer, Extension::Healing(Term(2), HealingMessage::FollowerHalted));
     }
     assert!(follower.server.replica.expects_healing(), "calls wait for the restore");
 
@@ -171,7 +168,7 @@ fn a_second_failure_during_a_restore_needs_a_later_snapshot_for_both_objects() {
     follower.server.happens(Event::Tick);
     follower.finish_restore();
     assert!(!follower.is_receiving());
-    assert!(follower.server.replica.machine.object_queues.iter().all(|queue| queue.is_isolated()));
+    assert!(follower.server.replica.machine.object_queues.iter().all(|queue| queue.is_halted()));
 
     let snapshot = follower.next_snapshot();
     follower.receive(&snapshot);
