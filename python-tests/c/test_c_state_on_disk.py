@@ -143,23 +143,27 @@ def test_a_large_state_is_saved_between_snapshots_and_not_copied_after_a_restart
     for key in range(8):
         node.http.set_key(str(key), "v" * 500_000).ok()
     node.snapshot()
-    index = node.status()["snapshot_index"]
+    index, copy = node.status()["snapshot_index"], node.data / "database-a/copy"
     for _ in range(5):
         node.add(size=400_000)
     node.kill()
+    shutil.rmtree(copy)  # Only another copy would create it again.
     node.cluster.start()
     assert node.total() == Total(5, applied=2)
     node.add()
     assert node.status()["snapshot_index"] == index
-    assert not (node.data / "database-a/copy").exists()
+    assert not copy.exists()
 
 
 def test_a_stop_during_a_snapshot_keeps_the_later_commands(node: SumsNode) -> None:
     node.add()
     node.snapshot()
+    copy = node.data / "database-a/copy"
+    eventually(lambda: not any(copy.iterdir()), "the last copy is deleted")
+    copy.rmdir()  # The next copy creates it again.
     blocked = node.inject("block-copy")
     with node.requesting_snapshot():
-        eventually((node.data / "database-a/copy").exists, "the copy begins")
+        eventually(copy.exists, "the copy begins")
         # No save may wait for the copy.
         assert [node.add(size=400_000) for _ in range(4)] == [2, 3, 4, 5]
     node.begin_stop()

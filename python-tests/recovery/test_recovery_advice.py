@@ -56,7 +56,7 @@ def compare(*nodes: Node) -> CommandResult:
 
 
 def start_as_printed(cluster: Cluster, done: CommandResult) -> None:
-    """Follows the output of `recover` or `restore`."""
+    """Follows the output of `recover`."""
     assert done.code == 0, done
     for command, node_id in re.findall(r"(\S+ (node_\d) \d+ --peers .*)", done.out):
         start_with(cluster.by_id(node_id), [*shlex.split(command)])
@@ -276,9 +276,11 @@ def test_the_only_member_is_restored_and_grows(make_cluster: MakeCluster, tmp_pa
     move_away(node)
     cluster.nodes += [Node(cluster, f"node_{n}", port) for n, port in enumerate(free_ports(2), 1)]
     done = raft_server("restore", backup, node.node_id, node.address, "--data-dir", node.data)
-    start_as_printed(cluster, done)
-    assert_recovered(cluster)
-    assert "start node_0 with --join and the address of one of them" in done.out
+    start_with(node, [*shlex.split(printed("once alone: (.*)", done.out))])
+    assert "Once it is ready, restart it with the usual peers" in done.out
+    node.wait_healthy().kill()
+    del node.command
+    assert "start the other members with the same peers, on empty data directories" in done.out
+    assert_recovered(cluster.start())
     node.kill()
-    join(node, cluster[1].address)
-    assert_recovered(cluster)
+    assert_recovered(cluster.start())
