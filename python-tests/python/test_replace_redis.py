@@ -58,6 +58,19 @@ def test_each_form_of_a_url_is_replaced(url: object) -> None:
     assert replaced(CELERY_BROKER_URL=url)["CELERY_BROKER_URL"] == URL
 
 
+@pytest.mark.parametrize(("namespace", "start"), [("CELERY", "CELERY_"), (None, "")])
+def test_a_named_transport_does_not_override_the_url(namespace: str | None, start: str) -> None:
+    settings = replaced(**{f"{start}BROKER_URL": REDIS, f"{start}BROKER_TRANSPORT": "redis"})
+    app = Celery(set_as_current=False)
+    app.config_from_object(types.SimpleNamespace(**settings), namespace=namespace)
+    assert app.connection_for_write().transport_cls == "raft"
+
+
+def test_a_transport_without_a_url_stays_and_is_reported(caplog: pytest.LogCaptureFixture) -> None:
+    assert replaced(BROKER_TRANSPORT="redis", CELERY_RESULT_BACKEND=REDIS)["BROKER_TRANSPORT"] == "redis"
+    assert "Redis: BROKER_TRANSPORT." in caplog.text
+
+
 def test_a_child_process_gets_the_prefix_from_the_replaced_variable(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("CELERY_BROKER_URL", REDIS)
     in_parent = replaced()
@@ -91,6 +104,16 @@ def test_caches_share_entries_only_if_they_did_in_redis() -> None:
     names = ["default", "default", "other-url", "other-option"]
     assert [it["PREFIX"] for it in options] == [f"shop/cache/{name}/" for name in names]
     assert {it["MAX_BYTES"] for it in options} == {(64 << 20) // 3}
+
+
+def test_max_bytes_is_a_positive_integer_or_none() -> None:
+    settings: dict[str, Any] = {"CACHES": {"default": CACHE}, "CELERY_BROKER_URL": REDIS}
+    for wrong in ("64MB", 0, 1e6):
+        with pytest.raises(ConfigError, match=f"max_bytes is {wrong!r}"):
+            replace_redis(settings, URL, prefix="shop/", max_bytes=wrong)  # type: ignore[arg-type]
+    assert settings["CELERY_BROKER_URL"] == REDIS
+    replace_redis(settings, URL, prefix="shop/", max_bytes=None)
+    assert settings["CACHES"]["default"]["OPTIONS"]["MAX_BYTES"] is None
 
 
 def test_layers_share_messages_only_if_they_did_in_redis() -> None:
@@ -165,11 +188,26 @@ def test_the_warning_names_the_remaining_settings_without_their_values(
 
 
 @pytest.mark.parametrize(
+    ("name", "value"),
+    [
+        ("RQ_QUEUES", {"default": {"HOST": "127.0.0.1", "PORT": 1, "DB": 0}}),
+        ("CELERY_BEAT_SCHEDULER", "redbeat.RedBeatScheduler"),
+    ],
+)
+def test_the_warning_includes_libraries_that_need_redis_without_naming_it(
+    name: str, value: object, caplog: pytest.LogCaptureFixture
+) -> None:
+    replaced(**{name: value}, CELERY_BROKER_URL=REDIS)
+    assert f"Redis: {name}." in caplog.text
+
+
+@pytest.mark.parametrize(
     ("url", "prefix", "backend", "message"),
     [
         (URL, "shop/", "django.core.cache.backends.locmem.LocMemCache", "found no"),
         (URL, "", CACHE["BACKEND"], "the prefix is ''"),
         (REDIS, "shop/", CACHE["BACKEND"], "must begin with"),
+        (REDIS.replace("redis", "raft"), "shop/", CACHE["BACKEND"], "database number.*password"),
     ],
 )
 def test_a_mistake_raises_and_changes_nothing(url: str, prefix: str, backend: str, message: str) -> None:

@@ -12,6 +12,7 @@ import re
 from collections.abc import Mapping, MutableMapping
 from typing import Any
 
+from raft_py._adapters.cache import checked_max_bytes
 from raft_py._adapters.connection import checked_prefix
 from raft_py._errors import ConfigError
 from raft_py._log import warn_visibly
@@ -19,6 +20,8 @@ from raft_py._log import warn_visibly
 __all__ = ["replace_redis"]
 
 _REDIS = re.compile(r"redis|valkey|sentinel://", re.IGNORECASE)
+# django-rq and RedBeat work only with Redis, although their settings need not mention it.
+_NEEDS_REDIS = re.compile(rf"{_REDIS.pattern}|^RQ_QUEUES$|redbeat", re.IGNORECASE)
 _REDIS_URL = re.compile(r"(redis|valkey|sentinel)[\w+-]*(://|$)")
 # The settings with URLs, and those with their transport options. Without a namespace, Celery reads the
 # broker's settings by their names without `CELERY_`.
@@ -38,7 +41,7 @@ def replace_redis(
     *,
     prefix: str,
     base: str | None = None,
-    max_bytes: int = 64 << 20,
+    max_bytes: int | None = 64 << 20,
 ) -> None:
     """Replaces Redis as Celery's broker and result backend, and in the caches, their sessions and the channel
     layers. Warns of the other settings that name Redis, because the application may call it through them.
@@ -48,15 +51,21 @@ def replace_redis(
         url: The cluster, such as `raft://state.node` or `raft://`.
         prefix: Begins all keys of the application. Each application on a cluster needs its own.
         base: The name of a module, from which the settings that `settings` lacks are copied first.
-        max_bytes: The size limit of all replaced caches together. Sessions do not count.
+        max_bytes: The size limit of all replaced caches together, or None. Sessions do not count.
 
     Raises:
         ConfigError: An argument is invalid, or there was nothing to replace.
     """
     checked_prefix(prefix)
+    checked_max_bytes("max_bytes", max_bytes)
     if not isinstance(url, str) or not url.startswith("raft://"):
         # The message omits the value, which may be Redis's URL with its password.
         raise ConfigError('the url of replace_redis must begin with "raft://", as "raft://state.node" does')
+    if re.search(r"/\d+/?$", url):  # Probably Redis's URL with another scheme.
+        raise ConfigError(
+            "the url of replace_redis ends with a database number: remove it, because the prefix separates "
+            "applications. Also remove Redis's password, which would be sent to the cluster as a token"
+        )
     if base is not None:  # `import *` would omit the settings that begin with an underscore.
         for name, value in vars(importlib.import_module(base)).copy().items():
             if not name.startswith("__"):
@@ -99,6 +108,10 @@ def _replace_celery(
         # A child process inherits the replaced variables, and needs the same prefix.
         uses_cluster |= first.startswith("raft://")
     if uses_cluster:
+        # Celery prefers the setting BROKER_TRANSPORT to the scheme of BROKER_URL.
+        for name in (name.replace("_URL", "_TRANSPORT") for name in url_names if name.endswith("BROKER_URL")):
+            if _REDIS.search(str(settings.get(name))):
+                settings[name] = "raft"
         importlib.import_module("raft_py.celery")
         options = dict(next(filter(None, map(settings.get, option_names)), {}))
         # This has Sentinel's password, and a worker's reply to `inspect stats` has all options.
@@ -107,16 +120,17 @@ def _replace_celery(
     return uses_cluster
 
 
-def _replace_caches(settings: MutableMapping[str, Any], url: str, prefix: str, max_bytes: int) -> bool:
+def _replace_caches(settings: MutableMapping[str, Any], url: str, prefix: str, max_bytes: int | None) -> bool:
     old = settings.get("CACHES") or {}
     if not (stores := _redis_stores(old, "LOCATION", "OPTIONS")):
         return False
     caches = settings["CACHES"] = dict(old)
     backend = {"BACKEND": _CACHE_BACKEND, "LOCATION": url}
     ignores_by_default = settings.get(_IGNORE_EXCEPTIONS, False)
+    share = None if max_bytes is None else max_bytes // len(set(stores.values()))
     for alias, store in stores.items():
         ignores = (old[alias].get("OPTIONS") or {}).get("IGNORE_EXCEPTIONS", ignores_by_default)
-        options = {"PREFIX": f"{prefix}cache/{store}/", "MAX_BYTES": max_bytes // len(set(stores.values()))}
+        options = {"PREFIX": f"{prefix}cache/{store}/", "MAX_BYTES": share}
         caches[alias] = {**old[alias], **backend, "OPTIONS": {**options, "IGNORE_EXCEPTIONS": bool(ignores)}}
     alias = settings.get("SESSION_CACHE_ALIAS", "default")
     if settings.get("SESSION_ENGINE") == "django.contrib.sessions.backends.cache" and alias in stores:
@@ -158,7 +172,7 @@ def _names_redis(name: Any, value: Any, depth: int = _SEARCH_DEPTH) -> bool:
         return False
     if issubclass(kind, dict) and value.get("BACKEND") == _CACHE_BACKEND:  # Its alias may well be "redis".
         return False
-    if any(issubclass(type(text), str) and _REDIS.search(text) for text in (name, value)):
+    if any(issubclass(type(text), str) and _NEEDS_REDIS.search(text) for text in (name, value)):
         return True
     if issubclass(kind, dict):
         return any(_names_redis(key, item, depth - 1) for key, item in value.items())
