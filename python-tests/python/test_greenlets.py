@@ -99,6 +99,42 @@ else:
 
 
 @pytest.mark.full
+def test_waiting_calls_do_not_hold_up_name_lookups(node: RaftNode) -> None:
+    program = """
+import socket
+from raft_py._kv.greenlets import yielding
+
+def fill_the_pool_and_look_up():
+    outage = gevent.monkey.get_original("_thread", "allocate_lock")()
+    started, size = [], green.get_hub().threadpool.maxsize
+
+    def request():
+        started.append(True)
+        with outage:
+            pass
+
+    with outage, green.Timeout(30):
+        callers = [green.spawn(yielding, request) for _ in range(size + 2)]
+        while len(started) < size:
+            green.sleep(0.01)
+        green.killall(callers[: size // 2])  # Their requests go on, as after a timeout.
+        socket.getaddrinfo("localhost", 80)
+        print(len(started) == size, flush=True)
+    green.joinall(callers)
+
+fill_the_pool_and_look_up()
+if child := os.fork():
+    os.waitpid(child, 0)
+else:
+    with green.Timeout(30):  # The parent's threads are gone, and the event loop has not run since.
+        print(yields(lambda: run_blocking(cache.get("a"))))
+    fill_the_pool_and_look_up()
+    os._exit(0)
+"""
+    assert output_of(program, "gevent", node) == ["True"] * 3
+
+
+@pytest.mark.full
 @pytest.mark.parametrize("library", LIBRARIES)
 def test_timeouts_that_interrupt_producers_lose_and_repeat_no_other_task(
     node: RaftNode, library: str

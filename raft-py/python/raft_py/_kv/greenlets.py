@@ -47,7 +47,19 @@ def _gevent_pool() -> _RunInPool | None:
     if not (monkey := sys.modules.get("gevent.monkey")) or not monkey.is_module_patched("socket"):
         return None
     hub = sys.modules["gevent._hub_local"].get_hub_if_exists()
-    return hub.threadpool.apply if _can_yield_to(hub) else None
+    if not _can_yield_to(hub):
+        return None
+    # The hub of another thread ends with that thread, and would leave a separate pool's threads behind.
+    pool = _separate_gevent_pool(hub) if hub.main_hub else hub.threadpool
+    # A forked child must replace the pool's threads. gevent does that at once only for the hub's own pool.
+    pool._on_fork()
+    return cast(_RunInPool, pool.apply)
+
+
+@functools.cache
+def _separate_gevent_pool(hub: Any) -> Any:
+    """gevent resolves host names in the hub's own pool. In an outage, requests would take all its threads."""
+    return importlib.import_module("gevent.threadpool").ThreadPool(hub.threadpool.maxsize, hub)
 
 
 def _eventlet_pool() -> _RunInPool | None:
