@@ -14,6 +14,7 @@ from raft_harness.ports import free_ports
 from raft_harness.python_binding import environment
 from raft_harness.web_servers import kill_group
 from raft_py import DataDirectoryError, FailedError, RaftNode
+from raft_py._node import shared_node
 from raft_py.batteries import ReplCounter
 
 WORKER = """
@@ -77,11 +78,21 @@ def start_together(settings: dict[str, Any], names: list[str], cleanup: ExitStac
 def test_a_worker_raises_if_only_the_snapshot_has_the_missing_object(settings: dict[str, Any]) -> None:
     add_coupons(settings, is_compacted=True)
     node = RaftNode(**settings, workers=True)
-    with pytest.raises(FailedError, match=r"a cannot start: .* and this node does not: keep the object"):
-        node.start()
+    for _ in range(2):
+        with pytest.raises(FailedError, match=r"a cannot start: .* and this node does not: keep the object"):
+            node.start()
     coupons = ReplCounter()
     with RaftNode(**settings, shared={"visits": ReplCounter(), "coupons": coupons}, workers=True):
         assert coupons.inc() == 2
+
+
+def test_only_a_start_with_other_code_waits_for_the_restore(settings, monkeypatch) -> None:
+    waits = []
+    monkeypatch.setattr(shared_node, "check_restore", lambda *_: waits.append(names))
+    for names in ["a"], ["a"], ["a", "b"], ["a", "b"]:
+        with RaftNode(**settings, shared={name: ReplCounter() for name in names}, workers=True):
+            pass
+    assert waits == [["a"], ["a", "b"]]
 
 
 @pytest.mark.full

@@ -114,6 +114,11 @@ class HostingCode:
         if self.newer() is None:
             self._write(_LATEST, host)
 
+    def was_last_host(self) -> bool:
+        """Whether the last process that has hosted the node had exactly this one's code."""
+        host = self._read(_HOSTING)
+        return host is not None and host.code == self._code
+
     def note_hosting(self) -> None:
         """Records that this process has started the node."""
         self.can_host = True

@@ -213,7 +213,8 @@ class RaftNode(Store):
             ListenError: the port is in use, or the address does not belong to this machine.
             DataDirectoryError, DamagedError: the log cannot be used.
             FailedError: with `workers=True`, the node cannot restore its snapshot, for example because the
-                program lacks one of its objects. This waits up to 5 seconds to find that out.
+                program lacks one of its objects. If the replicated classes have changed since the last start,
+                this waits up to 5 seconds to find that out.
             RaftTimeoutError: the start took too long.
             NotRunningError: `stop` was called meanwhile.
             ForkedError: the node runs in the parent of this process.

@@ -38,7 +38,7 @@ _MAX_BACKOFF_SECONDS = 10.0
 _PARENT_DELAY_SECONDS = 1.0
 # How long `start` waits by default for a process with other code to stop the node.
 _HANDOVER_SECONDS = 15.0
-# How long `start` waits at most to learn whether the node can restore its snapshot.
+# How long changed code waits at most to learn whether it can restore its snapshot.
 _RESTORE_SECONDS = 5.0
 # How long the node has no process before one with earlier code hosts it.
 _VACANCY_SECONDS = 2.0
@@ -155,23 +155,23 @@ class SharedNode(ProxyNode):
     def _own_address(self) -> str:
         return own_address(self.config)
 
-    def _host(self, timeout: float | None, *, is_takeover: bool = False) -> None:
+    def _host(self, timeout: float | None) -> None:
         """Starts the node, unless another process runs it."""
         began = time.monotonic()
         self.node.start(timeout)
         if (native := self.node.native) is None:
             return
+        # Other code may lack an object of the snapshot. Its calls would then use the other hosts, and so hide
+        # the failed node until a rollout has ended the quorum. An ordinary restart need not wait.
+        if not self._code.was_last_host():
+            deadline = time.monotonic() + _RESTORE_SECONDS
+            try:
+                check_restore(native, min(deadline, began + timeout) if timeout else deadline)
+            except BaseException:
+                with contextlib.suppress(RaftError):
+                    self.node.stop()
+                raise
         self._code.note_hosting()
-        if is_takeover:
-            return
-        # Calls would use the other hosts, and so hide a failed node until a rollout has ended the quorum.
-        deadline = time.monotonic() + _RESTORE_SECONDS
-        try:
-            check_restore(native, min(deadline, began + timeout) if timeout else deadline)
-        except BaseException:
-            with contextlib.suppress(RaftError):
-                self.node.stop()
-            raise
 
     def _displace_other_code(self, timeout: float | None) -> None:
         """Makes this code the latest, and waits for the handover, so that the first call already runs it."""
@@ -251,7 +251,7 @@ class SharedNode(ProxyNode):
     def _take_over(self, is_wanted: Callable[[], bool]) -> None:
         with self._lock.here, contextlib.suppress(NotRunningError):
             if is_wanted():
-                self._host(None, is_takeover=True)
+                self._host(None)
                 if self.node.is_running:
                     LOG.info("process %d has taken over %s", os.getpid(), self.config.node_id)
 
