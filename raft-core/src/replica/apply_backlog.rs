@@ -142,6 +142,8 @@ impl Backlog {
         while !self.is_empty() && self.first <= index {
             self.pop();
         }
+        // The store may fit now, so the next turn is due even if this one applies nothing.
+        self.holds_back = false;
         for outcome in self.slots.iter_mut().filter_map(|slot| slot.outcome.as_mut()) {
             if let (CommandResult::Answer(_), Some(right)) = (&outcome.result, responses.get(&outcome.index))
             {
