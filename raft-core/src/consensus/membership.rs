@@ -481,11 +481,12 @@ mod tests {
 
     #[test]
     fn a_joining_server_is_not_removed_by_a_configuration_from_before_it_was_added() {
-        let others =
-            || Start { commit_index: LogIndex(3), ..start_with(3, Configuration::new([named("n1")])) };
-        assert_eq!(Consensus::new(others()).removed(), None);
-        let former_member = Consensus::new(Start { admitted: true, ..others() });
-        assert_eq!(former_member.removed(), Some(Removed::ByLog(LogIndex(3))));
+        // The first configuration has `n1` and `n2`.
+        for (id, admitted, is_removed) in [("n3", false, false), ("n3", true, true), ("n2", false, true)] {
+            let start = Start { id: named(id), admitted, ..start_with(3, Configuration::new([named("n1")])) };
+            let expected = is_removed.then_some(Removed::ByLog(LogIndex(3)));
+            assert_eq!(Consensus::new(start).removed(), expected, "{id}, admitted: {admitted}");
+        }
     }
 
     /// `n2` leads `n1` and `n3`, which last answered at these times, in milliseconds.
