@@ -9,17 +9,8 @@ from suite_table import Result, lines, markdown
 SECTIONS = {
     "python": ("pysyncobj", "waitaof"),
     "large-objects": ("python-large", "python-snapshot", "python-pages"),
-    "web": (
-        "queue",
-        "celery",
-        "celery-hosts",
-        "celery-waits",
-        "cache-redis",
-        "cache-database",
-        "cache-hosts",
-        "takeover",
-        "ttl-syncs",
-    ),
+    "web": ("queue", "celery", "cache-redis", "cache-database", "cache-hosts", "takeover", "ttl-syncs"),
+    "task-sharing": ("celery-hosts", "celery-waits"),
     "channels": ("channels",),
     "server": (
         "http",
