@@ -51,7 +51,7 @@ def waits(monkeypatch: pytest.MonkeyPatch) -> list[Any]:
     """The changes for which consumers have begun to wait. These waits do not time out."""
     changes, begun = BlockingIo.changes, []
     monkeypatch.setattr(
-        BlockingIo, "changes", lambda io, what, _: begun.append(what) or changes(io, what, HOUR)
+        BlockingIo, "changes", lambda io, what, _, poll: begun.append(what) or changes(io, what, HOUR, poll)
     )
     return begun
 
