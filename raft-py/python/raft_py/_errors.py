@@ -82,6 +82,11 @@ class DataDirectoryError(RaftError, OSError):
     _is_in_use = False
 
 
+def is_directory_in_use(error: DataDirectoryError) -> bool:
+    """Whether the error's only cause is that another node has locked the directory."""
+    return error._is_in_use
+
+
 class DamagedError(RaftError):
     """The data directory is corrupt, or belongs to another node."""
 
