@@ -483,7 +483,9 @@ mod tests {
     fn a_joining_server_is_not_removed_by_a_configuration_from_before_it_was_added() {
         // The first configuration has `n1` and `n2`.
         for (id, admitted, is_removed) in [("n3", false, false), ("n3", true, true), ("n2", false, true)] {
-            let start = Start { id: named(id), admitted, ..start_with(3, Configuration::new([named("n1")])) };
+            let log = start_with(3, Configuration::new([named("n1")]));
+            let start =
+                Start { id: named(id), admitted, configuration: Configuration::new([named(id)]), ..log };
             let expected = is_removed.then_some(Removed::ByLog(LogIndex(3)));
             assert_eq!(Consensus::new(start).removed(), expected, "{id}, admitted: {admitted}");
         }
