@@ -1,5 +1,6 @@
 """The rule for memory in docs/reference/limits.md: the deployment files follow it, and it is enough."""
 
+import asyncio
 import random
 import re
 import sys
@@ -9,6 +10,7 @@ import pytest
 from raft_harness import LONG_ELECTION_TIMEOUTS, LONG_REQUEST_TIMEOUT, Cluster, MakeCluster, Node, eventually
 from raft_harness.process import REPOSITORY
 from raft_harness.procfs import memory_bytes
+from suite_footprint import hit_counters
 
 MIB = 1 << 20
 RULE = " ".join((REPOSITORY / "docs/reference/limits.md").read_text().partition("\n## Memory\n")[2].split())
@@ -68,6 +70,13 @@ class MixedCluster(Cluster):
         return [*others, WheelNode(self, last.node_id, last.port)]
 
 
+class WheelCluster(Cluster):
+    """All its nodes are the wheel's server."""
+
+    def _make_nodes(self, size: int) -> list[Node]:
+        return [WheelNode(self, node.node_id, node.port) for node in super()._make_nodes(size)]
+
+
 def write_store(cluster: Cluster, store_mib: int, keys: int, dice: random.Random) -> None:
     """Sets all keys, each with a TTL and an incompressible value, so that they take this size together."""
     names = [f"django-cache/sessions/{n:032}" for n in range(keys)]
@@ -120,3 +129,18 @@ def test_a_member_with_a_full_store_catches_up_from_a_snapshot_within_its_limit(
     print(f"the member took {in_service:.0f} MiB before it stopped; the peaks in MiB are {peaks}")
     assert in_service <= required_mib(store_mib, keys, is_member=False)
     assert max(peaks.values()) <= required_mib(store_mib, keys, is_member=True)
+
+
+@pytest.mark.long
+@pytest.mark.deadline(900)
+def test_a_leader_with_a_small_store_serves_a_paused_follower_within_its_limit(make_cluster):
+    cluster = make_cluster(kind=WheelCluster, arguments=LONG_ELECTION_TIMEOUTS).start()
+    leader, follower = cluster.wait_for_leader(), cluster.followers()[0]
+    follower.pause()
+    # These are more entries than the leader's cache holds, so it must also read its disk. After many more,
+    # it would send a snapshot, which takes less memory.
+    asyncio.run(hit_counters(leader, 750_000))
+    follower.resume()
+    cluster.wait_settled(300)
+    assert "installed a snapshot from the leader" not in follower.log_text()
+    assert max(map(peak_mib, cluster)) <= required_mib(0, 0, is_member=True)

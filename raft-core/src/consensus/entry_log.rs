@@ -346,6 +346,11 @@ impl EntryLog {
     /// Needed are the entries after `applied`, and before them the latest ones that take `space` bytes of
     /// memory together.
     pub fn free_needless(&mut self, space: usize, applied: LogIndex) {
+        self.evict(space, applied, applied);
+    }
+
+    /// As [`EntryLog::free_needless`], for a log that some follower has only up to `replicated`.
+    pub(crate) fn evict(&mut self, space: usize, applied: LogIndex, replicated: LogIndex) {
         let mut freed = 0;
         if let Some(chunk) = self.retired.last_mut() {
             while freed < MAX_FREED_BYTES
@@ -356,7 +361,7 @@ impl EntryLog {
             self.retired.pop_if(|chunk| chunk.is_empty());
         }
         for _ in 0..CHUNK_ENTRIES {
-            if freed >= MAX_FREED_BYTES || !self.has_evictable(space, applied) {
+            if freed >= MAX_FREED_BYTES || !self.has_evictable(space, applied, replicated) {
                 break;
             }
             let index = self.cold.next();
@@ -389,11 +394,20 @@ impl EntryLog {
     /// Whether there is memory to free. The arguments are those of [`EntryLog::free_needless`].
     #[must_use]
     pub fn has_to_free(&self, space: usize, applied: LogIndex) -> bool {
-        !self.retired.is_empty() || self.has_evictable(space, applied)
+        self.has_to_evict(space, applied, applied)
     }
 
-    fn has_evictable(&self, space: usize, applied: LogIndex) -> bool {
-        let is_old = self.resident_bytes > space && self.cold < applied.min(self.durable);
+    /// Whether [`EntryLog::evict`] would free memory.
+    pub(crate) fn has_to_evict(&self, space: usize, applied: LogIndex, replicated: LogIndex) -> bool {
+        !self.retired.is_empty() || self.has_evictable(space, applied, replicated)
+    }
+
+    /// Whether the oldest entry in memory can be freed. If a follower still lacks it, the entries count
+    /// without their overhead: reading them back from the disk would cost more than keeping them.
+    fn has_evictable(&self, space: usize, applied: LogIndex, replicated: LogIndex) -> bool {
+        let overhead = (self.last.0 - self.cold.0) as usize * MEMORY_OVERHEAD;
+        let bytes = if self.cold < replicated { self.resident_bytes } else { self.resident_bytes - overhead };
+        let is_old = bytes > space && self.cold < applied.min(self.durable);
         (self.cold < self.base.index && self.resident_bytes > self.retained_bytes) || is_old
     }
 

@@ -42,8 +42,9 @@ pub(super) struct LogReadback {
 
 impl Replica {
     /// Keeps only the latest entries in memory: those that are not applied yet, and before them as many as
-    /// fit into this many bytes, with 1 KiB of overhead for each. The disk must have all of the log. Without
-    /// this call, the whole log stays in memory.
+    /// fit into this many bytes, with 1 KiB of overhead for each. A leader counts no overhead for the
+    /// entries that a follower lacks. The disk must have all of the log. Without this call, the whole log
+    /// stays in memory.
     pub fn limit_log_memory(&mut self, bytes: usize) {
         self.storage.log_space = bytes;
     }
@@ -78,15 +79,21 @@ impl Replica {
         if self.storage.recall.free_at.take_if(|until| *until <= self.now).is_some() {
             self.consensus.log.end_deferred_freeing();
         }
-        let applied = self.last_applied();
-        if self.consensus.log.has_to_free(self.storage.log_space, applied) {
-            self.consensus.log.free_needless(self.storage.log_space, applied);
+        if self.has_log_to_free() {
+            let (applied, replicated) = (self.last_applied(), self.consensus.replicated_to_all());
+            self.consensus.log.evict(self.storage.log_space, applied, replicated);
         }
     }
 
+    fn has_log_to_free(&self) -> bool {
+        let (log, space, applied) = (self.consensus.log(), self.storage.log_space, self.last_applied());
+        // The first check is cheaper, because it does not look at the followers.
+        log.has_to_free(space, applied)
+            && log.has_to_evict(space, applied, self.consensus.replicated_to_all())
+    }
+
     pub(super) fn free_deadline(&self) -> Option<Time> {
-        let has_more = self.consensus.log.has_to_free(self.storage.log_space, self.last_applied());
-        if has_more { Some(self.now + FREE_INTERVAL) } else { self.storage.recall.free_at }
+        if self.has_log_to_free() { Some(self.now + FREE_INTERVAL) } else { self.storage.recall.free_at }
     }
 
     /// Reads the next entries that a follower needs and that are not in memory.

@@ -26,8 +26,9 @@ use crate::fault::Fault;
 use crate::lease_check::MAX_CLOCK_GAIN;
 use crate::recorded_store::{Memory, RecordedStore};
 
-/// The bytes of applied entries that every other process keeps in memory. The others keep all.
-const SMALL_LOG_CACHE_BYTES: usize = 8000;
+/// The bytes of applied entries that every other process keeps in memory. The others keep all. With the
+/// first size, a leader soon reads its disk for a follower. The second fits some entries with their overhead.
+const SMALL_LOG_CACHE_BYTES: [usize; 2] = [500, 8000];
 
 /// The bytes of entries that such a process loads from its disk when it starts.
 const SMALL_LOADED_LOG_BYTES: usize = 500;
@@ -101,7 +102,7 @@ impl World {
             None => Replica::with_parts(stored, CompositeMachine::new(store), options),
         };
         if has_short_log {
-            replica.limit_log_memory(SMALL_LOG_CACHE_BYTES);
+            replica.limit_log_memory(SMALL_LOG_CACHE_BYTES[usize::from(seed.is_multiple_of(3))]);
         }
         if rebuilds_history {
             replica.retain_history(seed % MAX_HISTORY_BYTES);

@@ -137,11 +137,11 @@ fn a_snapshot_that_a_follower_refuses_is_checked_and_sent_again_after_ten_electi
     assert!(!leader.asked.iter().any(|op| matches!(op, BackgroundOp::Create { .. })), "it takes no other");
 }
 
-/// A leader with a short log in memory and a long one on the disk, and a follower that has nothing of it.
-fn leader_with_cold_entries() -> (Server, Server) {
+/// A leader that has committed 100 small entries while `n3` was absent.
+fn leader_with_log_cache(bytes: usize) -> Server {
     let mut leader = Server::fresh("n1");
     let mut other = Server::fresh("n2");
-    leader.replica.limit_log_memory(10_000);
+    leader.replica.limit_log_memory(bytes);
     connect(&mut leader, &mut other);
     elect(&mut leader);
     for key in 0..100 {
@@ -151,9 +151,27 @@ fn leader_with_cold_entries() -> (Server, Server) {
         leader.happens(Event::Propose { token, deadline, command });
         exchange(&mut leader, &mut other, u64::MAX);
     }
+    leader
+}
+
+/// A leader with a short log in memory and a long one on the disk, and a follower that has nothing of it.
+fn leader_with_cold_entries() -> (Server, Server) {
+    let leader = leader_with_log_cache(1000);
     let log = leader.replica.consensus().log();
     assert!(log.cold() > LogIndex(80) && log.base().index == LogIndex::ZERO, "{}", log.cold());
     (leader, Server::fresh("n3"))
+}
+
+#[test]
+fn small_entries_stay_in_memory_until_every_follower_has_them() {
+    // The entries fit only without their overhead.
+    let (mut leader, mut follower) = (leader_with_log_cache(20_000), Server::fresh("n3"));
+    assert_eq!(leader.replica.free_deadline(), None, "it does not poll while it waits for the follower");
+    connect(&mut leader, &mut follower);
+    exchange(&mut leader, &mut follower, u64::MAX);
+    assert_eq!(follower.replica.applied_hash(), leader.replica.applied_hash());
+    assert!(!leader.asked.iter().any(|op| matches!(op, BackgroundOp::Entries { .. })), "it read its disk");
+    assert!(leader.replica.consensus().log().cold() > LogIndex(80));
 }
 
 #[test]
