@@ -47,10 +47,6 @@ class Connection(Calls):
         """The node or client."""
         return self._backend
 
-    async def sleep(self, seconds: float) -> None:
-        """Waits."""
-        await self._mode.sleep(seconds)
-
     async def send(self, request: Request[T], timeout: float | None = None) -> T:
         """Sends a request. A read is linearizable, whatever the client's default is."""
         consistency: Consistency | None = "linearizable" if request.method == "GET" else None

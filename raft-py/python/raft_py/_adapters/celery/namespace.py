@@ -57,9 +57,9 @@ class Namespace:
         """Sends a request, as `run` does."""
         return self.run(partial(self.io.send, request, max_timeout))
 
-    def items(self, prefix: str, max_timeout: float = math.inf) -> list[KeyValue]:
+    def items(self, prefix: str) -> list[KeyValue]:
         """Lists keys, as `run` does."""
-        return self.listing(prefix, max_timeout)[0]
+        return self.listing(prefix)[0]
 
     def listing(self, prefix: str, max_timeout: float = math.inf) -> tuple[list[KeyValue], int]:
         """As `items`, and also returns the revision at which they were listed."""
