@@ -20,7 +20,7 @@ use raft_fork::File;
 use raft_platform::fs::{decode_path, encode_path, sync_all, sync_data, sync_directory};
 use raft_platform::permissions;
 
-use super::state_directories::{LOG_TARGET, remove_contents};
+use super::state_directories::remove_copy_or_warn;
 
 const MAGIC: &[u8] = b"\0folder\x01";
 const FOLDER: u8 = 1;
@@ -119,10 +119,7 @@ impl DirectoryPacker {
 impl Drop for DirectoryPacker {
     fn drop(&mut self) {
         self.file = None;
-        if let Err(error) = remove_contents(&self.folder) {
-            tracing::warn!(target: LOG_TARGET, path = %self.folder.display(), %error,
-                "cannot remove the copy of a state");
-        }
+        remove_copy_or_warn(&self.folder);
     }
 }
 

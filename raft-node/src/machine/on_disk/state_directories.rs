@@ -17,7 +17,7 @@ use raft_platform::permissions::{create_dir, create_with};
 
 use crate::disk::file_names::DATABASE;
 
-pub(super) const LOG_TARGET: &str = "raft_node::machine::on_disk::folders";
+const LOG_TARGET: &str = "raft_node::machine::on_disk::folders";
 
 /// The state that the state machine works on.
 pub(super) const CURRENT: &str = "current";
@@ -234,11 +234,19 @@ fn remove(path: &Path) -> io::Result<()> {
 }
 
 /// Empties a directory, if it exists. Removes a file or a link with that name.
-pub(super) fn remove_contents(path: &Path) -> io::Result<()> {
+fn remove_contents(path: &Path) -> io::Result<()> {
     if !fs::symlink_metadata(path).is_ok_and(|found| found.is_dir()) {
         return remove(path);
     }
     fs::read_dir(path)?.try_for_each(|entry| remove(&entry?.path()))
+}
+
+/// Empties the directory that holds the copy of a state.
+pub(super) fn remove_copy_or_warn(path: &Path) {
+    if let Err(error) = remove_contents(path) {
+        tracing::warn!(target: LOG_TARGET, path = %path.display(), %error,
+            "cannot remove the copy of a state");
+    }
 }
 
 /// Removes a directory that only uses disk space.
