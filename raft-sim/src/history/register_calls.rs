@@ -2,10 +2,16 @@
 
 use raft_core::kv::{self, Answer};
 
-use super::{ClientResult, ExecutedWrites, History, OperationKind};
+use super::{ClientResult, ExecutedWrites, History, Operation, OperationKind};
 use crate::keys_and_values::key_name;
 use crate::linearizable::{RegisterCall, RegisterOp};
 use crate::log_replay::{self, LogReplay};
+
+impl Operation {
+    fn register_call(&self, action: RegisterOp, suggested: u64) -> RegisterCall {
+        RegisterCall { action, asked: self.asked, answered: self.answered, suggested }
+    }
+}
 
 impl History {
     /// Converts the effects of transactions on one key to calls of a register.
@@ -29,12 +35,7 @@ impl History {
             };
             for (_, action) in effects.into_iter().filter(|(at, _)| *at == key) {
                 let suggested = past.ran.get(&operation.command).copied().unwrap_or(u64::MAX);
-                calls.push(RegisterCall {
-                    action,
-                    asked: operation.asked,
-                    answered: operation.answered,
-                    suggested,
-                });
+                calls.push(operation.register_call(action, suggested));
             }
         }
         calls
@@ -76,12 +77,7 @@ impl History {
                 _ => ran.get(&(written, key_name(key).to_string())).copied().unwrap_or(operation.index),
             };
             let suggested = if suggested == 0 { u64::MAX } else { suggested };
-            calls.push(RegisterCall {
-                action,
-                asked: operation.asked,
-                answered: operation.answered,
-                suggested,
-            });
+            calls.push(operation.register_call(action, suggested));
         }
         calls
     }
