@@ -125,8 +125,7 @@ impl World {
     }
 
     fn leader(&self) -> Option<usize> {
-        let leads = |replica: &raft_core::replica::Replica| replica.consensus().role() == Role::Leader;
-        self.nodes.iter().position(|node| node.replica.as_ref().is_some_and(leads))
+        (0..self.nodes.len()).find(|at| self.consensus(*at).is_some_and(|it| it.role() == Role::Leader))
     }
 
     fn pause(&mut self, fault: Fault, at: usize) {

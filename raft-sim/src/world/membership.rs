@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use raft_core::consensus::{Change, Configuration, MemberRole};
+use raft_core::consensus::{Change, Configuration, Consensus, MemberRole};
 use raft_core::message::Message;
 use raft_core::replica::{Role, Task};
 use raft_core::types::NodeId;
@@ -151,8 +151,13 @@ impl World {
         })
     }
 
+    /// Returns the consensus state of the leader with the latest term.
+    pub(super) fn leading(&self) -> Option<&Consensus> {
+        self.consensus(self.latest_leader()?.at)
+    }
+
     pub(super) fn configuration_of_leader(&self) -> Option<&Configuration> {
-        Some(self.latest_leader()?.replica.as_ref()?.consensus().configuration())
+        self.leading().map(Consensus::configuration)
     }
 
     /// Checks that the cluster elects no new leader at the end of a run, even if removed servers keep
@@ -160,9 +165,7 @@ impl World {
     pub(super) fn check_stable_leader(&mut self) {
         self.await_operator_requests();
         self.await_preferred_leader();
-        let term = |world: &World| {
-            world.latest_leader().and_then(|node| Some(node.replica.as_ref()?.consensus().term()))
-        };
+        let term = |world: &World| world.leading().map(Consensus::term);
         let before = term(self);
         let leader = self.latest_leader().map(|node| node.id.clone());
         // A leader may learn only now that its disk was rolled back. It must then step down.
@@ -219,10 +222,9 @@ impl World {
     /// the leader.
     fn connected_removed_servers(&self) -> Vec<usize> {
         let Some(leader) = self.latest_leader() else { return Vec::new() };
-        let Some(led) = leader.replica.as_ref().map(|replica| replica.consensus()) else { return Vec::new() };
+        let Some(led) = self.consensus(leader.at) else { return Vec::new() };
         let is_removed = |node: &&Node| {
-            let takes_itself = node.replica.as_ref().is_some_and(|replica| {
-                let own = replica.consensus();
+            let takes_itself = self.consensus(node.at).is_some_and(|own| {
                 own.configuration().votes(&node.id)
                     && own.admission().is_admitted()
                     && own.configuration_index() < led.configuration_index()
@@ -239,9 +241,7 @@ impl World {
     /// Checks that a removed server has learned about its removal, and does not stand for election any more
     /// (paper §6).
     fn check_removed(&self, at: usize) {
-        let Some(consensus) = self.nodes[at].replica.as_ref().map(|replica| replica.consensus()) else {
-            return;
-        };
+        let Some(consensus) = self.consensus(at) else { return };
         let id = consensus.id();
         assert!(consensus.removed().is_some(), "Removed: {id} is no member and has not been told");
         let role = consensus.role();

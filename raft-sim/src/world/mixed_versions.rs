@@ -56,9 +56,7 @@ impl World {
     /// Whether a server can be downgraded to the first release. The cluster must still be at the first
     /// version, and the release must be able to read the server's log.
     fn can_downgrade(&self, at: usize) -> bool {
-        let is_beyond = |node: &Node| {
-            node.replica.as_ref().is_some_and(|replica| replica.consensus().level() > Level::FIRST)
-        };
+        let is_beyond = |node: &Node| self.consensus(node.at).is_some_and(|it| it.level() > Level::FIRST);
         self.objects.old_release == Level::FIRST
             && !self.nodes.iter().any(is_beyond)
             && backward_compatibility::can_read_disk(&self.nodes[at].disk.seen())
@@ -125,8 +123,7 @@ impl World {
     pub(super) fn is_at_one_level(&self) -> bool {
         let highest = if self.plan.releases == ReleaseMix::First { Level::FIRST } else { Level::LATEST };
         let Some(members) = self.configuration_of_leader() else { return false };
-        let is_there =
-            |node: &Node| node.replica.as_ref().is_some_and(|replica| replica.consensus().level() == highest);
+        let is_there = |node: &Node| self.consensus(node.at).is_some_and(|it| it.level() == highest);
         let stays_out = |node: &Node| node.corrupt_entry.is_some() && node.is_divergence_detected;
         let is_member = |node: &&Node| members.contains(&node.id) && !stays_out(node);
         self.nodes.iter().filter(is_member).all(is_there)

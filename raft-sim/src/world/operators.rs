@@ -70,9 +70,8 @@ impl World {
         let to = rng.index(servers);
         let timeout = rng.between(100, 2000);
         // As `Node::transfer` does, refuse what would let the server lead alone.
-        let is_unconfirmed = self.nodes[at].replica.as_ref().is_some_and(|replica| {
-            replica.consensus().is_waiting_for_its_cluster() || !replica.consensus().knows_configuration()
-        });
+        let is_unconfirmed =
+            self.consensus(at).is_some_and(|it| it.is_waiting_for_its_cluster() || !it.knows_configuration());
         if names && to == at && self.nodes[at].peer_list.is_none() && is_unconfirmed {
             return;
         }

@@ -337,7 +337,7 @@ impl World {
     /// Whether a server need not believe a sender: to it, the sender's disk is no member's, and has missed
     /// the term of the last committed entry. Such a report may be about another history.
     fn is_left_behind(&self, (sender, disk): (&NodeId, Incarnation), at: usize) -> bool {
-        let Some(own) = self.nodes[at].replica.as_ref().map(Replica::consensus) else { return false };
+        let Some(own) = self.consensus(at) else { return false };
         let member = own.configuration().member(sender);
         let named = member.map(|member| member.incarnation.or(own.admission().known(sender)));
         if named.is_some_and(|named| named.is_none_or(|named| named == disk)) {
@@ -366,8 +366,7 @@ impl World {
 
     /// Whether every member whose disk was rolled back has learned of it, if others remember what it lost.
     pub(super) fn knows_all_losses(&self) -> bool {
-        let Some(leader) = self.latest_leader().and_then(|node| node.replica.as_ref()) else { return false };
-        let configuration = leader.consensus().configuration();
+        let Some(configuration) = self.configuration_of_leader() else { return false };
         self.nodes.iter().all(|node| node.restored.is_none() || !configuration.contains(&node.id))
     }
 
@@ -380,7 +379,7 @@ impl World {
     /// Returns pairs of members: the first has no record on disk of how far the second one's disk has
     /// progressed. Returns `None` without a leader.
     pub(super) fn unknown_disks(&self) -> Option<Vec<(NodeId, NodeId)>> {
-        let consensus = self.latest_leader()?.replica.as_ref()?.consensus();
+        let consensus = self.leading()?;
         if consensus.level() < Level::RUNS {
             return Some(Vec::new());
         }

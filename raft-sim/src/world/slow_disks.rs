@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use raft_core::consensus::{Consensus, Timing};
+use raft_core::consensus::Timing;
 use raft_core::kv::{Command, Key, LeaseId, Value};
 use raft_core::types::Level;
 
@@ -84,10 +84,6 @@ impl World {
     fn slowest_sync(&self) -> Duration {
         let delay = self.nodes.iter().map(|node| node.flush_delay).max().unwrap_or_default();
         Duration::from_micros(delay + self.plan.flush.1)
-    }
-
-    fn leading(&self) -> Option<&Consensus> {
-        self.consensus(self.latest_leader()?.at)
     }
 
     /// Waits for a leader that has committed its whole log, and returns its host.
