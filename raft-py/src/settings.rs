@@ -60,7 +60,7 @@ impl Settings {
     #[new]
     fn new(given: Bound<'_, PyDict>) -> PyResult<Settings> {
         let mut builder = Arguments(given).builder()?;
-        let data_dir = directory(builder.config()).cloned();
+        let data_dir = builder.config().storage.directory().map(PathBuf::from);
         builder.config_mut().fix_data_dir();
         Ok(Settings { builder, data_dir })
     }
@@ -81,16 +81,9 @@ impl Settings {
     /// absolute if the program has changed its working directory since.
     #[getter]
     fn data_dir(&self) -> Option<PathBuf> {
-        let absolute = directory(self.builder.config())?;
-        let leads_there = |given: &&PathBuf| std::path::absolute(given).is_ok_and(|path| path == *absolute);
-        Some(self.data_dir.as_ref().filter(leads_there).unwrap_or(absolute).clone())
-    }
-}
-
-fn directory(config: &Config) -> Option<&PathBuf> {
-    match &config.storage {
-        Storage::Directory(directory) => Some(directory),
-        Storage::Ephemeral => None,
+        let absolute = self.builder.config().storage.directory()?;
+        let leads_there = |given: &PathBuf| std::path::absolute(given).is_ok_and(|path| path == absolute);
+        Some(self.data_dir.clone().filter(leads_there).unwrap_or_else(|| absolute.to_owned()))
     }
 }
 

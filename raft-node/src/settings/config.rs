@@ -38,7 +38,8 @@ pub enum Storage {
 
 impl Storage {
     /// Returns the data directory, if there is one.
-    pub(crate) fn directory(&self) -> Option<&Path> {
+    #[doc(hidden)]
+    pub fn directory(&self) -> Option<&Path> {
         match self {
             Storage::Directory(path) => Some(path),
             Storage::Ephemeral => None,

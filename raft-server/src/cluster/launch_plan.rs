@@ -171,10 +171,7 @@ impl LaunchPlan {
 
     /// Returns the parent of the nodes' data directories.
     pub(crate) fn data_dir(&self) -> Option<&Path> {
-        match &self.storage {
-            Storage::Directory(directory) => Some(directory),
-            Storage::Ephemeral => None,
-        }
+        self.storage.directory()
     }
 
     fn peers(&self) -> String {
