@@ -6,6 +6,7 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
+use raft_core::entry::ClientId;
 use raft_core::replica::MAX_ANSWERS;
 use raft_fork::sync::Mutex;
 use tokio::sync::oneshot;
@@ -35,6 +36,8 @@ pub struct Sessions {
 #[derive(Debug)]
 struct Session {
     client: String,
+    /// The same name as the log has it. All writes of an embedded node share its memory.
+    id: ClientId,
     state: Mutex<SequenceState>,
 }
 
@@ -113,7 +116,8 @@ impl Sessions {
 
 impl Session {
     fn new(client: String) -> Arc<Session> {
-        Arc::new(Session { client, state: Mutex::default() })
+        let id = ClientId::new(client.as_bytes()).expect("a random name has 32 hexadecimal digits");
+        Arc::new(Session { client, id, state: Mutex::default() })
     }
 
     fn next(self: &Arc<Self>) -> Option<SequenceGuard> {
@@ -141,6 +145,11 @@ impl SequenceGuard {
     /// Returns the session's name.
     pub fn client(&self) -> &str {
         &self.session.client
+    }
+
+    /// Returns the session's name for a log entry.
+    pub fn client_id(&self) -> ClientId {
+        self.session.id.clone()
     }
 
     /// Returns the write's number.

@@ -42,7 +42,7 @@ impl NumberedWrite<'_> {
             };
             let sequence =
                 Sequence::Number { number: ticket.number(), answered_below: ticket.answered_below() };
-            let session = Some(SessionStep { client: client_id(ticket.client())?, sequence });
+            let session = Some(SessionStep { client: ticket.client_id(), sequence });
             match attempt(WriteOptions { session, timeout: Some(self.remaining()) }).await {
                 Err(RequestError::SessionExpired) => self.sessions.forget(&ticket),
                 done => return Ok(done?),
@@ -65,13 +65,11 @@ impl NumberedWrite<'_> {
 
 /// A failure does not leave the outcome of the write unknown, because the write has not been sent.
 async fn open_session(node: Node, name: String, timeout: Duration) -> Result<(), NumberedWriteError> {
-    node.register_session(client_id(&name)?, Some(timeout)).await.map_err(|error| match error {
+    let client =
+        ClientId::new(name.as_bytes()).map_err(|error| RequestError::Failed { reason: error.to_string() })?;
+    node.register_session(client, Some(timeout)).await.map_err(|error| match error {
         RequestError::Unknown => NumberedWriteError::NotSent,
         RequestError::FailedMeanwhile { reason } => RequestError::Failed { reason }.into(),
         error => error.into(),
     })
-}
-
-fn client_id(name: &str) -> Result<ClientId, RequestError> {
-    ClientId::new(name.as_bytes()).map_err(|error| RequestError::Failed { reason: error.to_string() })
 }
