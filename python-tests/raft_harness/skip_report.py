@@ -4,6 +4,8 @@ A test is skipped if it lacks a program, a Python package or a part of the build
 such a test fails instead.
 """
 
+from __future__ import annotations
+
 import importlib.util
 import os
 from collections.abc import Iterable, Iterator
