@@ -99,7 +99,9 @@ def test_the_readme_of_a_release_has_absolute_links(release_script: Path, tmp_pa
     for _ in range(2):
         assert run([release_script, "link-readme", url]).code == 0
     before, after = (re.findall(r"\]\((.*?)\)", text) for text in (original, readme.read_text()))
-    assert after == [f"{url}/{'raw' if link.endswith('.png') else 'blob'}/v1.2.3/{link}" for link in before]
+    for link, rewritten in zip(before, after, strict=True):
+        kind = "raw" if link.endswith(".png") else "blob"
+        assert rewritten == (link if link.startswith("https://") else f"{url}/{kind}/v1.2.3/{link}")
 
 
 def test_a_tag_needs_its_version_and_a_dated_changelog(release_script: Path, tmp_path: Path) -> None:
