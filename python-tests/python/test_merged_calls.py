@@ -169,7 +169,9 @@ def test_only_the_call_that_is_too_large_fails() -> None:
         for count in (100, 600):
             before, results = len(journal.lines), call_all(journal.write, [0, "x" * 5000, *range(1, count)])
             assert type(results.pop(1)) is TooLargeError
-            assert results == list(range(before + 1, before + count + 1))
+            # The others are sent separately, and so can run in any order. Each result is its line's number.
+            assert sorted(results) == list(range(before + 1, before + count + 1))
+            assert [journal.lines[number - 1] for number in results] == list(range(count))
 
 
 @pytest.mark.full
