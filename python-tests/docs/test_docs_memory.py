@@ -101,6 +101,11 @@ def peak_mib(node: Node) -> float:
     return memory_bytes(node.process.pid)["VmHWM"] / MIB
 
 
+def read_mib(node):
+    """How much its process has read from files."""
+    return number(r"rchar: (\d+)", Path(f"/proc/{node.process.pid}/io").read_text()) / MIB
+
+
 @pytest.mark.long
 @pytest.mark.deadline(1500)
 @pytest.mark.parametrize("kind", [Cluster, MixedCluster], ids=["standalone", "wheel"])
@@ -137,10 +142,10 @@ def test_a_leader_with_a_small_store_serves_a_paused_follower_within_its_limit(m
     cluster = make_cluster(kind=WheelCluster, arguments=LONG_ELECTION_TIMEOUTS).start()
     leader, follower = cluster.wait_for_leader(), cluster.followers()[0]
     follower.pause()
-    # These are more entries than the leader's cache holds, so it must also read its disk. After many more,
-    # it would send a snapshot, which takes less memory.
+    # The follower will need more of the log than the leader's cache holds.
     asyncio.run(hit_counters(leader, 750_000))
+    before = read_mib(leader)
     follower.resume()
     cluster.wait_settled(300)
-    assert "installed a snapshot from the leader" not in follower.log_text()
+    assert read_mib(leader) - before >= 16, "the leader has read no segment of its log"
     assert max(map(peak_mib, cluster)) <= required_mib(0, 0, is_member=True)
