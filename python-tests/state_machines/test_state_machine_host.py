@@ -379,6 +379,7 @@ def test_a_subclass_adds_to_its_bases() -> None:
 
 
 @pytest.mark.skipif(sys.version_info < (3, 14), reason="Python before 3.14 needs the class at once")
+@pytest.mark.full
 def test_an_annotation_can_name_a_class_that_comes_later() -> None:
     program = "class Early:\n @replicated\n def add(self, one: Late): return 1\nclass Late: pass"
     space: dict[str, Any] = {"replicated": replicated}
