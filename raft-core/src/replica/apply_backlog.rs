@@ -215,8 +215,9 @@ impl Replica {
         let answer =
             if is_refusal(&answer) && self.machine.run_independently() { Bytes::new() } else { answer };
         let log = self.storage.replay.log_with(index, &self.consensus.log);
-        let payload = log.get(index).map(|entry| &entry.payload);
-        if let Some(Payload::Command(Command { session: Some(step), .. })) = payload {
+        // Without the entry, the session would lack the response that it has on other servers.
+        let entry = log.get(index).expect("an entry stays in memory until its object has responded");
+        if let Payload::Command(Command { session: Some(step), .. }) = &entry.payload {
             self.sessions.answered(step, index, &answer);
         }
         let outcome = Outcome { index, result: CommandResult::Answer(answer) };

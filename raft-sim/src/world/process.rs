@@ -277,8 +277,12 @@ impl World {
         let node = &mut self.nodes[at];
         let replica = node.replica.as_mut().expect("it is up");
         node.recent_leaders.note(replica.consensus());
+        let cold = replica.consensus().log().cold();
         let mut actions = replica.drain();
         node.recent_leaders.check(replica.consensus(), &actions, node.syncing_since.is_some());
+        if replica.is_starting() && replica.consensus().log().cold() > cold.max(replica.handed_out()) {
+            self.log_story(|| format!("n{} evicts entries while it restores its snapshot", at + 1));
+        }
         self.capture_server(at, |timeline, sample| timeline.after_drain(at, sample, &actions));
         if let Some(level) = self.checks.after_step(&self.nodes[at].server().expect("it is up")) {
             self.check_raise(at, level);

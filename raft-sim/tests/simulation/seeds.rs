@@ -81,6 +81,14 @@ fn every_fault_is_injected_in_some_seed() {
 
 #[test]
 #[cfg_attr(debug_assertions, ignore = "takes minutes unless optimised: --profile proof")]
+fn some_seed_evicts_entries_during_the_restore_after_a_start() {
+    let options = Options { wants_story: true, ..Options::default() };
+    let evicts = |seed| run(seed, &options).story.iter().any(|line| line.contains("evicts entries"));
+    assert!((0..400).any(evicts));
+}
+
+#[test]
+#[cfg_attr(debug_assertions, ignore = "takes minutes unless optimised: --profile proof")]
 fn excluded_faults_are_not_injected() {
     let all = run(2, &Options::default());
     let struck: Vec<Fault> =

@@ -77,6 +77,35 @@ fn a_server_does_not_campaign_before_it_has_restored_its_state() {
     }
 }
 
+#[test]
+fn a_server_that_restores_its_snapshot_evicts_committed_entries_and_applies_them_afterwards() {
+    let (snapshot, file) = snapshot_file(40, 900);
+    let mut server = reading("n1", (snapshot, file), &[]);
+    server.replica.limit_log_memory(0);
+    let entry = |key: u64| Entry {
+        index: LogIndex(key + 2),
+        term: Term(2),
+        payload: Payload::Command(Command { session: None, data: set(key, 900) }),
+    };
+    let append = |prev: EntryId, entries: Vec<Entry>, commit: u64| {
+        Message::AppendEntries(AppendEntries {
+            term: Term(2),
+            prev_log_index: prev.index,
+            prev_log_term: prev.term,
+            entries,
+            leader_commit: LogIndex(commit),
+            round: Round(1),
+        })
+    };
+    server.receives("n2", append(snapshot, (40..60).map(entry).collect(), 55));
+    assert_eq!(server.replica.last_applied(), LogIndex::ZERO);
+    assert_eq!(server.replica.consensus().log().cold(), LogIndex(55), "only uncommitted entries remain");
+    reads_on(&mut server);
+    server.receives("n2", append(EntryId { index: LogIndex(61), term: Term(2) }, vec![], 61));
+    assert_eq!(server.replica.last_applied(), LogIndex(61));
+    assert!((40..60).all(|key| server.get(key) != server.get(60)), "each key exists");
+}
+
 /// Takes as many pieces as it is allowed, and then says what it wants instead.
 struct ThrottlingMachine {
     allowed: Arc<AtomicUsize>,
