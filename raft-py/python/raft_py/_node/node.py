@@ -212,7 +212,7 @@ class RaftNode(Store):
                 it was migrated to a later `version`.
             ListenError: the port is in use, or the address does not belong to this machine.
             DataDirectoryError, DamagedError: the log cannot be used.
-            FailedError: with `workers=True`, the node cannot restore its snapshot, for example because the
+            FailedError: with `workers=True`, the node cannot restore its state, for example because the
                 program lacks one of its objects. If the replicated classes have changed since the last start,
                 this waits up to 5 seconds to find that out.
             RaftTimeoutError: the start took too long.
