@@ -8,7 +8,9 @@ from __future__ import annotations
 
 import importlib.util
 import os
+from collections import Counter
 from collections.abc import Iterable, Iterator
+from itertools import chain
 from pathlib import Path
 
 import pytest
@@ -97,14 +99,19 @@ def packages(reason: str) -> set[str]:
     return {PACKAGES.get(tool, tool) for tool in reason.removeprefix(NOT_INSTALLED).split(", ")}
 
 
+def _format_count(node_ids: Iterable[str]) -> str:
+    """Counts tests and files separately, because a skipped file has an unknown number of tests."""
+    counts = Counter("test" if "::" in node_id else "whole file" for node_id in node_ids)
+    return " and ".join(f"{count} {kind}{'s' if count > 1 else ''}" for kind, count in sorted(counts.items()))
+
+
 def format_skips(left_out: dict[str, list[str]]) -> Iterator[str]:
     """Formats the skipped tests by reason, the most frequent first."""
     if not left_out:
         return
-    count = sum(map(len, left_out.values()))
-    yield f"{count} test{'s' if count > 1 else ''} did not run:"
+    yield f"{_format_count(chain.from_iterable(left_out.values()))} did not run:"
     for reason, tests in sorted(left_out.items(), key=lambda item: -len(item[1])):
-        yield f"  {len(tests)}: {reason}"
+        yield f"  {_format_count(tests)}: {reason}"
         yield from (f"       {test}" for test in sorted(tests))
     if wanted := set[str]().union(*map(packages, left_out)):
         yield f"To run more of them: apt-get install {' '.join(sorted(wanted))}"

@@ -13,6 +13,7 @@ from raft_harness.cli import run
 from raft_harness.disk_faults import FaultyDiskCluster
 from raft_harness.load import Load, Outcome, Write
 from raft_harness.process import REPOSITORY
+from raft_harness.skip_report import format_skips
 
 
 def load_with(*writes: Write) -> Load:
@@ -97,6 +98,20 @@ def test_a_command_has_the_environment_that_python_sees(
     process = Process(shell, tmp_path / "log")
     assert process.wait() == 0
     assert process.output() == "unset unset \n"
+
+
+@pytest.mark.parametrize(
+    ("skipped", "count"),
+    [
+        (["test_a.py"], "1 whole file"),
+        (["test_a.py::test_x"], "1 test"),
+        (["test_a.py", "topic/test_b.py", "test_c.py::test_x"], "1 test and 2 whole files"),
+    ],
+)
+def test_skipped_files_are_counted_as_files(skipped: list[str], count: str) -> None:
+    total, by_reason, *_ = format_skips({"needs root": skipped})
+    assert total == f"{count} did not run:"
+    assert by_reason == f"  {count}: needs root"
 
 
 @pytest.mark.full
