@@ -109,29 +109,32 @@ def workload(
     return Workload(name, run, rows, seconds, paired=True, baseline=baseline, needs=("raft_py", *needs))
 
 
-DEFAULT, WORKERS = (PYSYNCOBJ,), ("raft_py workers",)
+DEFAULT = (PYSYNCOBJ,)
+EPHEMERAL = ("raft_py ephemeral",)
+WORKERS = ("raft_py workers",)
 BEST = ("PySyncObj unbatched", "PySyncObj short timers")
 JOURNAL = tuple(f"{library} journal" for library in BEST)
 
 AGAINST_PYSYNCOBJ = [
-    Comparison("Sequential calls", Side(CALL), Side(CALL, BEST)),
+    Comparison("Both in memory: sequential calls", Side(CALL, EPHEMERAL), Side(CALL, BEST)),
+    Comparison("… 1,000 awaited calls at a time", Side(AWAITED, EPHEMERAL), Side(AWAITED, BEST)),
+    Comparison("Only ours syncs: sequential calls", Side(CALL), Side(CALL, BEST)),
     Comparison("… against its default settings", Side(CALL), Side(CALL, DEFAULT)),
     Comparison("… against its journal", Side(CALL), Side(CALL, JOURNAL)),
-    Comparison("… with `ephemeral=True`", Side(CALL, ("raft_py ephemeral",)), Side(CALL, BEST)),
     Comparison("… on a follower", Side(FOLLOWER_CALL), Side(FOLLOWER_CALL, BEST)),
+    Comparison("Only ours syncs: 1,000 awaited calls at a time", Side(AWAITED), Side(AWAITED, BEST)),
     Comparison(
-        "1,000 concurrent `call_async`, against awaited calls",
+        "Only ours syncs, and the style differs: awaited calls against callbacks",
         Side(AWAITED),
-        Side(AWAITED, BEST),
+        Side(CALLBACKS, BEST),
     ),
-    Comparison("… against callbacks", Side(AWAITED), Side(CALLBACKS, BEST)),
     Comparison(
-        "… from another worker, against callbacks",
+        "… awaited calls from another worker",
         Side(Trial("awaited", WORKER), WORKERS),
         Side(CALLBACKS, BEST),
     ),
-    Comparison("A `Batch` of 1,000 calls, against callbacks", Side(BATCH), Side(CALLBACKS, BEST)),
-    Comparison("… against callbacks with its journal", Side(BATCH), Side(CALLBACKS, JOURNAL)),
+    Comparison("… a `Batch` of 1,000 calls", Side(BATCH), Side(CALLBACKS, BEST)),
+    Comparison("… that `Batch`, against its journal", Side(BATCH), Side(CALLBACKS, JOURNAL)),
     Comparison("Failover after `kill -9` of the leader", Side(FAILOVER), Side(FAILOVER, BEST)),
     Comparison("… against its default settings", Side(FAILOVER), Side(FAILOVER, DEFAULT)),
 ]
