@@ -42,21 +42,20 @@ class DefaultPortsCluster(Cluster):
 
 
 def capture_dashboard() -> None:
-    """Captures a healthy cluster in both themes, with a JSON value in the editor."""
+    """Captures a healthy cluster, with a JSON value in the editor."""
     with tempfile.TemporaryDirectory() as directory, DefaultPortsCluster(Path(directory)) as cluster:
         cluster.start().wait_for_leader()
         for key, value in STORE.items():
             cluster[0].http.set_key(key, value).ok()
         cluster[0].http.post("/api/set", {"key": "sessions/ada", "value": "web-1", "ttl_ms": 3_600_000}).ok()
         with chromium() as browser:
-            for theme in ("light", "dark"):
-                dashboard = Dashboard(browser, f"http://{cluster[0].address}/", theme=theme).wait_health("ok")
-                dashboard.submit("get", "app/limits")
-                dashboard.find("#format-json").click()
-                dashboard.row("sessions/ada").wait_for()
-                path = dashboard.screenshot(f"dashboard-{theme}", whole=True, directory=IMAGES)
-                print(f"wrote {path}, {path.stat().st_size // 1024} KiB")
-                dashboard.close()
+            dashboard = Dashboard(browser, f"http://{cluster[0].address}/", theme="dark").wait_health("ok")
+            dashboard.submit("get", "app/limits")
+            dashboard.find("#format-json").click()
+            dashboard.row("sessions/ada").wait_for()
+            path = dashboard.screenshot("dashboard-dark", whole=True, directory=IMAGES)
+            print(f"wrote {path}, {path.stat().st_size // 1024} KiB")
+            dashboard.close()
 
 
 def write(cluster: Cluster, seconds: float) -> None:

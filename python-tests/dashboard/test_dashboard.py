@@ -435,8 +435,8 @@ def test_long_keys_and_values_fit(empty_cluster: Cluster, open_dashboard: OpenDa
 
 def test_the_documented_screenshots_exist_and_are_small() -> None:
     """python-tests/regenerate_images.py creates them."""
-    for name in ("dashboard-light", "dashboard-dark", "picture-light", "picture-dark"):
+    for name in ("dashboard-dark", "picture-light", "picture-dark"):
         picture = REPOSITORY / f"docs/images/{name}.png"
         assert picture.read_bytes().startswith(b"\x89PNG")
         assert picture.stat().st_size < 300 * 1024
-    assert "docs/images/dashboard-light.png" in (REPOSITORY / "README.md").read_text()
+    assert "docs/images/picture-light.png" in (REPOSITORY / "README.md").read_text()

@@ -61,7 +61,7 @@ def test_the_test_command_is_executable() -> None:
 
 
 def test_its_figures_are_those_of_the_benchmarks() -> None:
-    found = re.findall(r"\d[\d,.]*(?:×| ms|/s)", README.read_text())
+    found = re.findall(r"\d[\d,.]*(?:×| ms| µs| bytes|/s)", README.read_text())
     measured = (REPOSITORY / "testing/bench/README.md").read_text()
     assert found
     assert not [figure for figure in found if figure not in measured]
