@@ -116,3 +116,4 @@ nav:
       - internals/formats.md
       - Testing: internals/testing.md
       - repository/CONTRIBUTING.md
+      - internals/extending.md

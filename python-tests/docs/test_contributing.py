@@ -1,4 +1,4 @@
-"""The files and functions that CONTRIBUTING.md and ARCHITECTURE.md refer to exist."""
+"""The files and functions that the pages for contributors refer to exist."""
 
 import re
 
@@ -12,7 +12,7 @@ def _rows(page: str) -> list[tuple[str, str]]:
 
 
 def test_the_steps_to_add_an_operation_match_the_code() -> None:
-    steps = _rows("CONTRIBUTING.md")
+    steps = _rows("docs/internals/extending.md")
     in_node = [file for file, _ in steps if file.startswith(("raft-core/", "raft-node/src/server/", "docs/"))]
     assert 5 < len(in_node) <= 9, "an operation of the HTTP API touches at most nine files"
     assert {"raft-client", "raft-py", "raft-ffi", "raft-server"} <= {file.split("/")[0] for file, _ in steps}
@@ -28,9 +28,12 @@ def test_the_path_of_a_write_matches_the_code() -> None:
 
 
 def test_every_named_file_exists() -> None:
-    for document in [*REPOSITORY.glob("*.md"), REPOSITORY / "docs/internals/testing.md"]:
+    internals = [REPOSITORY / "docs/internals" / name for name in ("extending.md", "testing.md")]
+    for document in [*REPOSITORY.glob("*.md"), *internals]:
         text = document.read_text()
         if document.name == "CHANGELOG.md":
             continue  # It names files of earlier releases.
         for path in re.findall(r"`((?:raft-\w+|python-tests|docs|testing|packaging)/[\w/.-]+)`", text):
             assert (REPOSITORY / path).exists(), f"{document.name} names {path}"
+        for path in re.findall(r"`(_\w+/[\w/.]+)`", text):
+            assert (REPOSITORY / "raft-py/python/raft_py" / path).exists(), f"{document.name} names {path}"
