@@ -64,8 +64,9 @@ def test_forked_workers_share_sessions_and_a_limit(packages: Path, tmp_path: Pat
 
 
 EACH_METHOD = """
-import asyncio, inspect
+import asyncio, inspect, warnings
 import limits.aio.strategies, limits.errors, limits.storage, limits.strategies, raft_py.limits
+from django.core.cache import CacheKeyWarning
 from django.core.exceptions import ImproperlyConfigured
 from raft_py.django import RaftCache
 
@@ -92,6 +93,9 @@ for prefix in ("", "a"):
     assert call("get_many", ["a", 2, "b", "c"]) == {"a": 3, 2: [2], "b": 5}
     assert (call("touch", "a", None), call("touch", "b", 0), call("has_key", "b")) == (True, True, False)
     assert (call("delete", 2), call("delete_many", ["a"]), call("get", "a")) == (True, None, None)
+    with warnings.catch_warnings(action="error", category=CacheKeyWarning):
+        for key in ("two words", "line\\n", "long" * 500):
+            assert (call("add", key, 1), call("get", key), call("delete", key)) == (True, 1, True)
     assert (call("get_or_set", "d", 7), call("clear"), node.keys()) == (7, None, [])
 for options in ({"MAX_ENTRIES": 5}, {"MAX_BYTES": "5"}, {"MAX_BYTES": 0}, {"PREFIX": ""}):
     assert raises(ImproperlyConfigured, RaftCache, "", {"OPTIONS": options})

@@ -78,6 +78,9 @@ class RaftCache(BaseCache):
                 raise
             return fallback
 
+    def validate_key(self, key: Any) -> None:
+        """Accepts any key, as django-redis does. Django would warn of each one that memcached refuses."""
+
     def _name(self, key: Any, version: int | None) -> str:
         return str(self.make_and_validate_key(key, version=version))
 
