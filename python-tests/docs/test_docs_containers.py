@@ -147,7 +147,7 @@ def replaces_only(project: ComposeProject, names: list[str]) -> Iterator[None]:
     assert stopped == running.keys() & set(names)
 
 
-def deploy(project: ComposeProject, options: str = "") -> None:
+def deploy(project: ComposeProject) -> None:
     """Deploys a changed application while a task is running. No running server may stop."""
     version = uuid.uuid4().hex
     append(
@@ -157,7 +157,7 @@ def deploy(project: ComposeProject, options: str = "") -> None:
     )
     ((command,),) = steps("Deploy the application")
     with task_runs_once(project), replaces_only(project, APPLICATION):
-        project.shell(f"{command} {options}")
+        project.shell(command)
     expect(project, f"{CURL}/version", version)
     check_application(project)
 
@@ -230,7 +230,7 @@ def test_three_servers_keep_running_through_deployments_and_any_one_can_be_down(
         project.shell("docker compose up --detach")
 
     project.wheel.write_text("A new release, which changes the servers' image.")
-    deploy(project, f"--no-deps {' '.join(APPLICATION)}")
+    deploy(project)
     *upgrades, (last,) = steps("Upgrade the servers")
     for server, (command,) in zip(SERVERS, upgrades, strict=True):
         with replaces_only(project, [server]):
