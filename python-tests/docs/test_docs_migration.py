@@ -104,7 +104,7 @@ for name in ("default", "pages", "avatars"):
     caches[name].set("key", name)
 SessionMiddleware(print).SessionStore().create()
 add.delay(1, 2)
-assert app.conf.result_backend == "raft://state.node"
+assert app.conf.result_backend == "raft://state.node?global_keyprefix=mysite/celery/"
 assert state.node.keys() == state.node.keys("mysite/")
 assert {key.split("/")[1] for key in state.node.keys()} == {"cache", "celery", "channels", "sessions"}
 assert {key.split("/")[2] for key in state.node.keys("mysite/cache/")} == {"default", "pages"}
@@ -136,6 +136,17 @@ def test_settings_that_did_not_name_redis_stay(project: Project, engine: str) ->
     }
     project.append("mysite/settings.py", f"globals().update({kept})")
     project.python("-c", f"import raft_settings; assert {kept}.items() <= vars(raft_settings).items()")
+
+
+def test_a_cache_can_stay_on_redis(project: Project) -> None:
+    (line,) = re.findall(r"`(from \S+ import CACHES)`", PAGE.read_text())
+    project.append("raft_settings.py", f"\n{line}\n")
+    program = """
+import raft_settings as new, mysite.settings as old
+assert new.CACHES["default"]["BACKEND"] == "django_redis.cache.RedisCache" and new.CACHES == old.CACHES
+assert new.CELERY_BROKER_URL.startswith("raft://")
+"""
+    project.python("-c", program)
 
 
 TWO_APPLICATIONS = """

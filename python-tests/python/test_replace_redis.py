@@ -7,11 +7,14 @@ import types
 from typing import Any
 
 import pytest
+import raft_py.celery  # noqa: F401
 from celery import Celery
-from raft_py import ConfigError
+from raft_harness.tiers import full
+from raft_py import ConfigError, RaftNode
 from raft_py.django_settings import replace_redis
 
 URL, PASSWORD = "raft://state.node", "hunter2"
+CELERY_URL = f"{URL}?global_keyprefix=shop/celery/"
 REDIS = f"redis://:{PASSWORD}@127.0.0.1:1/0"
 CACHE = {"BACKEND": "django_redis.cache.RedisCache", "LOCATION": REDIS}
 LAYER = {"BACKEND": "channels_redis.core.RedisChannelLayer", "CONFIG": {"hosts": [REDIS]}}
@@ -37,7 +40,7 @@ def test_celery_gets_the_url_and_the_prefix(namespace: str | None, url_name: str
     settings = replaced(**{url_name: REDIS, options_name: options}, CELERY_RESULT_BACKEND=REDIS)
     app = Celery(set_as_current=False)
     app.config_from_object(types.SimpleNamespace(**settings), namespace=namespace)
-    assert (app.conf.broker_write_url, app.conf.result_backend) == (URL, URL)
+    assert (app.conf.broker_write_url, app.conf.result_backend) == (CELERY_URL, CELERY_URL)
     assert app.conf.broker_transport_options == {"max_retries": 3, "global_keyprefix": "shop/celery/"}
     assert app.conf.result_backend_transport_options == {"global_keyprefix": "shop/celery/"}
     assert PASSWORD not in repr(settings)
@@ -52,10 +55,105 @@ def test_celery_gets_the_url_and_the_prefix(namespace: str | None, url_name: str
         "sentinel://a;sentinel://b",
         [REDIS, REDIS],
         "redis",
+        URL,
     ],
 )
 def test_each_form_of_a_url_is_replaced(url: object) -> None:
-    assert replaced(CELERY_BROKER_URL=url)["CELERY_BROKER_URL"] == URL
+    assert replaced(CELERY_BROKER_URL=url)["CELERY_BROKER_URL"] == CELERY_URL
+
+
+def test_a_url_of_another_cluster_keeps_its_location() -> None:
+    settings = replaced(CELERY_BROKER_URL="raft://a:1,b:2")
+    assert settings["CELERY_BROKER_URL"] == "raft://a:1,b:2?global_keyprefix=shop/celery/"
+
+
+@pytest.mark.parametrize(
+    "url", [f"{URL}?global_keyprefix=celery/", [URL, "raft://other.node"], f"{URL};amqp://spare"]
+)
+def test_a_url_with_a_prefix_and_a_failover_list_stay(url: object) -> None:
+    settings = replaced(CELERY_BROKER_URL=url)
+    assert settings["CELERY_BROKER_URL"] == url
+    assert settings["CELERY_BROKER_TRANSPORT_OPTIONS"] == {"global_keyprefix": "shop/celery/"}
+
+
+def site(url: str, prefix: str, **options: Any) -> Celery:
+    """An application that replaces its transport options in code."""
+    settings = {"CELERY_BROKER_URL": REDIS, "CELERY_RESULT_BACKEND": REDIS}
+    replace_redis(settings, url, prefix=prefix)
+    app = Celery(set_as_current=False)
+    app.config_from_object(types.SimpleNamespace(**settings), namespace="CELERY")
+    app.conf.broker_transport_options = {"priority_steps": list(range(10)), **options}
+    app.conf.result_backend_transport_options = options
+    return app
+
+
+def prefixes_used_by(app: Celery, node: RaftNode) -> set[str]:
+    """What precedes the keys of a task and of a result."""
+    with app:
+        app.backend.store_result(app.send_task("task").id, 1, "SUCCESS")
+    keys = node.keys()
+    (task,) = [key for key in keys if "queues/celery/items/" in key]
+    (result,) = [key for key in keys if "results/" in key]
+    return {task.partition("queues/")[0], result.partition("results/")[0]}
+
+
+def test_sites_that_replace_their_options_in_code_share_no_task_or_result(node: RaftNode) -> None:
+    url = f"raft://{node.address}"
+    with site(url, "shop/") as shop, site(url, "wiki/") as wiki:
+        task_id = shop.send_task("task").id
+        shop.backend.store_result(task_id, 1, "SUCCESS")
+        assert [app.AsyncResult(task_id).state for app in (wiki, shop)] == ["PENDING", "SUCCESS"]
+        assert [app.control.purge() for app in (wiki, shop)] == [0, 1]
+
+
+@pytest.mark.parametrize(
+    ("url", "prefix"),
+    [
+        ("raft://{0}", "café @;,+%41?#&=:1/"),
+        ("raft://{0};raft://{0}", "shop/"),
+        full("raft://{0},{0}/", "shop/"),
+        full("raft://:token@{0};raft://:token@{0}", "a@b/"),
+        full("raft://", "shop"),
+    ],
+)
+def test_the_url_carries_any_prefix(
+    node: RaftNode, monkeypatch: pytest.MonkeyPatch, url: str, prefix: str
+) -> None:
+    monkeypatch.setenv("RAFT_ENDPOINTS", node.address)
+    assert prefixes_used_by(site(url.format(node.address), prefix), node) == {f"{prefix}celery/"}
+
+
+def test_a_prefix_in_the_options_overrides_the_url(node: RaftNode) -> None:
+    app = site(f"raft://{node.address}", "shop/", global_keyprefix="own/")
+    assert prefixes_used_by(app, node) == {"own/"}
+
+
+def test_the_variables_can_keep_the_keys_of_earlier_releases(
+    node: RaftNode, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for name in ("CELERY_BROKER_URL", "CELERY_RESULT_BACKEND"):
+        monkeypatch.setenv(name, f"raft://{node.address}?global_keyprefix=celery/")
+    assert prefixes_used_by(site(f"raft://{node.address}", "shop/"), node) == {"celery/"}
+
+
+@pytest.mark.parametrize(
+    "query",
+    [
+        "global_keyprefix=shop/&ssl_cert_reqs=none",
+        "ssl_cert_reqs=none&global_keyprefix=shop/",
+        "global_keyprefix=",
+        "global_keyprefix=shop:1",
+        "global_keyprefix=100%/",
+        "global_keyprefix=shop/;raft://{0}",
+    ],
+)
+def test_a_malformed_query_is_refused(node: RaftNode, query: str) -> None:
+    url = f"raft://{{0}}?{query}".format(f":{PASSWORD}@{node.address}")
+    with Celery(broker=url, backend=url, set_as_current=False) as app:
+        for use in (app.connection().connect, lambda: app.backend.get_state("id")):
+            with pytest.raises(ConfigError, match="bad endpoint") as caught:
+                use()
+            assert PASSWORD not in str(caught.value)
 
 
 @pytest.mark.parametrize(("namespace", "start"), [("CELERY", "CELERY_"), (None, "")])
@@ -74,9 +172,23 @@ def test_a_transport_without_a_url_stays_and_is_reported(caplog: pytest.LogCaptu
 def test_a_child_process_gets_the_prefix_from_the_replaced_variable(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("CELERY_BROKER_URL", REDIS)
     in_parent = replaced()
-    assert os.environ["CELERY_BROKER_URL"] == URL
+    assert os.environ["CELERY_BROKER_URL"] == CELERY_URL
     assert replaced() == in_parent
     assert in_parent["CELERY_BROKER_TRANSPORT_OPTIONS"] == {"global_keyprefix": "shop/celery/"}
+
+
+@pytest.mark.parametrize("name", ["BROKER_URL", "CELERY_BROKER", "RESULT_BACKEND"])
+def test_a_variable_of_the_celery_command_stays_and_is_reported_without_its_value(
+    monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture, name: str
+) -> None:
+    monkeypatch.setenv(name, "amqp://redis")
+    replaced(CELERY_BROKER_URL=REDIS)
+    assert not caplog.text
+    monkeypatch.setenv(name, REDIS)
+    replace_redis({"CELERY_BROKER_URL": REDIS}, f"raft://:{PASSWORD}@127.0.0.1:1", prefix="shop/")
+    assert os.environ[name] == REDIS
+    assert f"variables still name Redis: {name}." in caplog.text
+    assert PASSWORD not in caplog.text
 
 
 def test_another_broker_keeps_its_settings() -> None:

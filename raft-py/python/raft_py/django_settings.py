@@ -11,6 +11,7 @@ import os
 import re
 from collections.abc import Mapping, MutableMapping
 from typing import Any
+from urllib.parse import quote
 
 from raft_py._adapters.cache import checked_max_bytes
 from raft_py._adapters.connection import checked_prefix
@@ -30,6 +31,9 @@ _BROKER = (
     ["CELERY_BROKER_TRANSPORT_OPTIONS", "BROKER_TRANSPORT_OPTIONS"],
 )
 _RESULTS = (["CELERY_RESULT_BACKEND"], ["CELERY_RESULT_BACKEND_TRANSPORT_OPTIONS"])
+# The command `celery` reads these environment variables. They stay, because other code may read them too.
+_COMMAND_VARIABLES = ("BROKER_URL", "CELERY_BROKER", "RESULT_BACKEND")
+_PREFIX_QUERY = "?global_keyprefix="
 _CACHE_BACKEND = "raft_py.django.RaftCache"
 _IGNORE_EXCEPTIONS = "DJANGO_REDIS_IGNORE_EXCEPTIONS"
 _SEARCH_DEPTH = 6
@@ -70,9 +74,10 @@ def replace_redis(
         for name, value in vars(importlib.import_module(base)).copy().items():
             if not name.startswith("__"):
                 settings.setdefault(name, value)
+    celery_prefix = f"{prefix}celery/"
     replaced = [
-        _replace_celery(settings, url, prefix, *_BROKER),
-        _replace_celery(settings, url, prefix, *_RESULTS),
+        _replace_celery(settings, url, celery_prefix, *_BROKER),
+        _replace_celery(settings, url, celery_prefix, *_RESULTS),
         _replace_caches(settings, url, prefix, max_bytes),
         _replace_layers(settings, url, prefix),
     ]
@@ -81,6 +86,11 @@ def replace_redis(
             "replace_redis found no Celery URL, cache or channel layer that names Redis. Leave the "
             'application configured for Redis, and name its settings module, as in base="mysite.settings"'
         )
+    _warn_of_settings(settings)
+    _warn_of_variables(celery_prefix)
+
+
+def _warn_of_settings(settings: Mapping[str, Any]) -> None:
     names = [name for name in settings if name.isupper() and name != _IGNORE_EXCEPTIONS]
     if left := sorted(name for name in names if _names_redis(name, settings[name])):
         # `warnings.warn` would print the caller's line, whose URL may have a token.
@@ -88,6 +98,16 @@ def replace_redis(
             logging.getLogger(__name__),
             f"these settings still name Redis: {', '.join(left)}. Search the application's source for them: "
             "a feature that calls Redis itself fails without it, or is silently off",
+        )
+
+
+def _warn_of_variables(celery_prefix: str) -> None:
+    if left := [name for name in _COMMAND_VARIABLES if _REDIS_URL.match(os.environ.get(name, ""))]:
+        warn_visibly(
+            logging.getLogger(__name__),
+            f"these environment variables still name Redis: {', '.join(left)}. With Celery 5.4 or earlier, "
+            "they can keep a worker on Redis. Unless other code needs Redis's URL from them, set them to the "
+            f"cluster's URL, followed by {_PREFIX_QUERY}{quote(celery_prefix)}",
         )
 
 
@@ -104,7 +124,10 @@ def _replace_celery(
         value = source.get(name)
         first = str(value[0] if value and isinstance(value, (list, tuple)) else value)
         if _REDIS_URL.match(first):
-            source[name] = first = url
+            source[name] = value = first = url
+        # Many applications replace the transport options in code, so the URL carries the prefix too.
+        if _needs_prefix(value, url):
+            source[name] = f"{value}{_PREFIX_QUERY}{quote(prefix)}"
         # A child process inherits the replaced variables, and needs the same prefix.
         uses_cluster |= first.startswith("raft://")
     if uses_cluster:
@@ -116,8 +139,16 @@ def _replace_celery(
         options = dict(next(filter(None, map(settings.get, option_names)), {}))
         # This has Sentinel's password, and a worker's reply to `inspect stats` has all options.
         options.pop("sentinel_kwargs", None)
-        settings.update({name: {**options, "global_keyprefix": f"{prefix}celery/"} for name in option_names})
+        settings.update({name: {**options, "global_keyprefix": prefix} for name in option_names})
     return uses_cluster
+
+
+def _needs_prefix(value: object, url: str) -> bool:
+    """Whether a value is `url` or another single URL of a cluster, and has no prefix yet. The application's
+    own failover list does not qualify, because it may name other brokers."""
+    if not isinstance(value, str) or _PREFIX_QUERY in value:
+        return False
+    return value == url or re.fullmatch(r"raft://[^;?]*", value) is not None
 
 
 def _replace_caches(settings: MutableMapping[str, Any], url: str, prefix: str, max_bytes: int | None) -> bool:

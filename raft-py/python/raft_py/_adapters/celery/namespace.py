@@ -3,17 +3,18 @@
 from __future__ import annotations
 
 import math
+import re
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextlib import contextmanager
 from functools import partial
 from typing import Any, TypeVar, cast
-from urllib.parse import quote
+from urllib.parse import quote, unquote
 
 from celery._state import get_current_worker_task
 from celery.utils.imports import cwd_in_path
 
-from raft_py._adapters.celery.tokens import warn_of_token_as_user
-from raft_py._adapters.connection import Connection, checked_prefix, location_in
+from raft_py._adapters.celery.tokens import warn_of_token_as_user, without_token
+from raft_py._adapters.connection import Connection, EndpointError, checked_prefix, location_in
 from raft_py._coroutines import Mode, run_blocking
 from raft_py._errors import ConfigError, TooLargeError
 from raft_py._kv.greenlets import yielding
@@ -25,13 +26,15 @@ from raft_py._recipes.recipe_algorithms import list_keys, retry_during_outage
 from raft_py._types import KeyValue
 
 T = TypeVar("T")
+_QUOTED = re.compile(r"([\w.~/-]|%[\dA-Fa-f]{2})+", re.ASCII)
 
 
 class Namespace:
     """The keys with a prefix, in the cluster that a `raft://` URL names."""
 
     def __init__(self, url: str, options: Mapping[str, Any]) -> None:
-        self._prefix = checked_prefix(options.get("global_keyprefix") or "celery/")
+        url, prefix_in_url = _split_prefix(url)
+        self._prefix = checked_prefix(options.get("global_keyprefix") or prefix_in_url or "celery/")
         location = location_in(url)
         warn_of_token_as_user(url)
         try:
@@ -68,6 +71,19 @@ class Namespace:
     def watch(self, prefix: str = "", *, key: str | None = None, since: int | None) -> Watch[Any]:
         """Begins a watch. Other greenlets run while it is being established."""
         return yielding(partial(self.store.watch, prefix, key=key, since=since))
+
+
+def _split_prefix(url: str) -> tuple[str, str | None]:
+    """Returns a URL without its query, and the prefix in that query."""
+    start, query, prefix = url.partition("?global_keyprefix=")
+    if not query:
+        return url, None
+    if not _QUOTED.fullmatch(prefix):
+        raise EndpointError(
+            f"bad endpoint: {without_token(url)!r} has an invalid query: write ?global_keyprefix=PREFIX "
+            "once, at the end of the URL, and percent-encode the prefix with urllib.parse.quote"
+        )
+    return start, unquote(prefix)
 
 
 @contextmanager

@@ -32,7 +32,7 @@ def take_url(connection: Any) -> str:
     """Returns the URL of a kombu connection. `inspect stats` shows all its parameters except the password, so
     a URL with a token moves there. Clones of the connection inherit it."""
     url: str = connection.hostname or ""
-    if connection.alt and all(re.fullmatch(r"raft://.*:\d+/?", it) for it in connection.alt):
+    if connection.alt and all(re.fullmatch(r"raft://.*:\d+/?(\?.*)?", it) for it in connection.alt):
         url, connection.alt, connection.cycle = ",".join(connection.alt), [], None  # The client fails over.
     if "@" in url:
         if without_token(str(connection.password)) == url:
