@@ -13,7 +13,7 @@ use raft_node::store::{Changed, Watch, WatchRequest};
 use tokio::sync::Mutex;
 use tokio::task::JoinSet;
 
-use crate::blocking_calls::{Options, blocking_while, closed, options, while_wanted};
+use crate::blocking_calls::{Options, blocking, blocking_while, closed, options, while_wanted};
 use crate::errors::to_py_err;
 use crate::values::read;
 
@@ -55,6 +55,14 @@ impl Watcher {
         };
         let options = options(py, timeout, None)?;
         let text = blocking_while(py, options, check, |call| watcher.next_json(call))?;
+        text.map(|text| changes(py, &text)).transpose()
+    }
+
+    /// Returns the next changes if they have arrived.
+    fn poll<'py>(&self, py: Python<'py>) -> PyResult<Option<Bound<'py, PyAny>>> {
+        let watcher = self.open().map_err(|failure| to_py_err(py, failure))?;
+        while_wanted(self.wanted.as_ref())(py)?;
+        let text = blocking(py, Options::default(), |call| watcher.poll_json(call))?;
         text.map(|text| changes(py, &text)).transpose()
     }
 
@@ -106,6 +114,7 @@ impl From<Watch> for AsyncWatcher {
             watch: Arc::new(Mutex::new(watcher)),
             received: Arc::default(),
             read_ahead: Mutex::default(),
+            idle_revision: AtomicU64::default(),
         });
         AsyncWatcher { began, watcher: sync::Mutex::new(Some(Arc::new(watcher))) }
     }
@@ -123,6 +132,12 @@ impl AsyncWatcher {
     fn close(&self) {
         self.watcher.lock().take();
     }
+
+    /// All changes up to this revision have arrived. It rises during a wait, also if only other keys change.
+    #[getter]
+    fn idle_revision(&self) -> u64 {
+        self.open().map_or(self.began, |watcher| watcher.idle_revision.load(Ordering::Acquire))
+    }
 }
 
 type SharedWatcher = Arc<ProcessLocal<BufferedWatcher>>;
@@ -134,6 +149,9 @@ pub(crate) struct BufferedWatcher {
     received: Arc<sync::Mutex<VecDeque<Arc<Changes>>>>,
     /// At most one task. Dropping the set ends it.
     read_ahead: Mutex<JoinSet<()>>,
+    /// The watch's revision when a wait last found no change. At other times, that of the watch can include
+    /// changes that are not yet in `received`.
+    idle_revision: AtomicU64,
 }
 
 impl BufferedWatcher {
@@ -150,7 +168,14 @@ impl BufferedWatcher {
         read_ahead.shutdown().await;
         let mut watch = Arc::clone(&self.watch).lock_owned().await;
         if self.received_after(after).is_none() {
-            let changes = poll_fn(|context| watch.poll_change(context)).await?;
+            let changes = poll_fn(|context| {
+                let polled = watch.poll_change(context);
+                if polled.is_pending() {
+                    self.idle_revision.store(watch.revision().0, Ordering::Release);
+                }
+                polled
+            })
+            .await?;
             self.received.lock().push_back(Arc::new(changes));
         }
         let received = Arc::clone(&self.received);

@@ -6,13 +6,18 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use raft_core::types::LogIndex;
 use tokio::sync::{Mutex, Semaphore};
-use tokio::time::{Instant, timeout_at};
+use tokio::task::yield_now;
+use tokio::time::{Instant, sleep_until};
 
 use super::wait::{ProcessLocal, Waiter};
 use super::{Call, Changes, Failure, FailureCode, MAX_TIMEOUT};
 use crate::api::rows::changes_to_json;
 use crate::store::Watch;
 use crate::store::backend::Progress;
+
+/// How often a poll lets the runtime read its sockets and run its tasks. Data that has arrived passes from
+/// the socket to the connection's task, and from there to the watch.
+const YIELDS_PER_POLL: usize = 4;
 
 /// Follows the changes of selected keys, through a node or a client. Several threads may share it: each
 /// change goes to one of them. Dropping it ends the watch.
@@ -52,19 +57,36 @@ impl Watcher {
     /// `Interrupted` after [`Watcher::stop`].
     pub fn next(&self, call: Call<'_>) -> Result<Option<Changes>, Failure> {
         let deadline = Instant::now() + call.time(MAX_TIMEOUT)?;
+        // A timer must be created within the runtime.
+        self.next_until(call, async { sleep_until(deadline).await })
+    }
+
+    /// As [`Watcher::next_json`], but does not wait. Even the shortest timeout would last a millisecond.
+    #[doc(hidden)]
+    pub fn poll_json(&self, call: Call<'_>) -> Result<Option<String>, Failure> {
+        let polled = async {
+            for _ in 0..YIELDS_PER_POLL {
+                yield_now().await;
+            }
+        };
+        Ok(self.next_until(call, polled)?.map(|changes| changes_to_json(&changes)))
+    }
+
+    /// Waits for the next change. Returns `None` if `end` completes first.
+    fn next_until(&self, call: Call<'_>, end: impl Future<Output = ()>) -> Result<Option<Changes>, Failure> {
         let next = async {
-            let Ok(mut watch) = timeout_at(deadline, self.watch.lock()).await else { return Ok(None) };
-            let change = poll_fn(|context| watch.poll_change(context));
-            let Ok(next) = timeout_at(deadline, change).await else { return Ok(None) };
+            let mut watch = self.watch.lock().await;
+            let next = poll_fn(|context| watch.poll_change(context)).await;
             self.refresh_revision();
-            next.map(Some)
+            next
         };
         let stopped = || Failure::new(FailureCode::Interrupted, "the watch was stopped");
         self.waiter.wait(call, async {
             tokio::select! {
                 biased;
                 _ = self.stopped.acquire() => Err(stopped()),
-                next = next => next,
+                next = next => next.map(Some),
+                () = end => Ok(None),
             }
         })
     }
