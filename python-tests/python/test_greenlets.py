@@ -1,6 +1,7 @@
 """Celery and the caches let other greenlets run during their requests, under gevent and eventlet."""
 
 import signal
+import sys
 from collections import Counter
 from pathlib import Path
 
@@ -34,6 +35,12 @@ def yields(call):
     green.spawn(ran.append, True)
     call()
     return bool(ran)
+
+def until(condition):
+    end = time.monotonic() + TIMEOUT
+    while not condition():
+        assert time.monotonic() < end, "the condition was never met"
+        green.sleep(0.01)
 """
 QUEUE = "celery/queues/celery"
 
@@ -98,40 +105,244 @@ else:
     assert len(node.keys(f"{QUEUE}/items/")) == 1
 
 
-@pytest.mark.full
-def test_waiting_calls_do_not_hold_up_name_lookups(node: RaftNode) -> None:
+@pytest.mark.parametrize("library", ["gevent", full("eventlet")])
+def test_waits_for_changes_do_not_block_the_event_loop(node: RaftNode, library: str) -> None:
     program = """
-import socket
-from raft_py._kv.greenlets import yielding
+from collections import Counter
 
-def fill_the_pool_and_look_up():
-    outage = gevent.monkey.get_original("_thread", "allocate_lock")()
-    started, size = [], green.get_hub().threadpool.maxsize
+def count(_frame, event, function):
+    if event == "c_call":
+        native_calls[function.__qualname__] += 1
 
-    def request():
-        started.append(True)
-        with outage:
-            pass
+def wait_and_count(waits, are_waiting, end_waits):
+    native_calls.clear()
+    sys.setprofile(count)
+    ended = []
+    for wait in waits:
+        green.spawn(lambda wait=wait: ended.append(wait()))
+    until(are_waiting)
+    green.sleep(0.1)
+    end_waits()
+    until(lambda: len(ended) == len(waits))
+    sys.setprofile(None)
+    print(native_calls["Watcher.next"], native_calls["Watcher.poll"] > 0, *ended)
 
-    with outage, green.Timeout(30):
-        callers = [green.spawn(yielding, request) for _ in range(size + 2)]
-        while len(started) < size:
-            green.sleep(0.01)
-        green.killall(callers[: size // 2])  # Their requests go on, as after a timeout.
-        socket.getaddrinfo("localhost", 80)
-        print(len(started) == size, flush=True)
-    green.joinall(callers)
+def end_waits():
+    lock.release()
+    queue.put("same")
+    app.backend.store_result("task", "same", "SUCCESS")
 
-fill_the_pool_and_look_up()
-if child := os.fork():
-    os.waitpid(child, 0)
-else:
-    with green.Timeout(30):  # The parent's threads are gone, and the event loop has not run since.
-        print(yields(lambda: run_blocking(cache.get("a"))))
-    fill_the_pool_and_look_up()
-    os._exit(0)
+def locked():
+    with Lock(client, "lock"):
+        return "same"
+
+native_calls = Counter()
+lock = Lock(client, "lock")
+lock.acquire()
+queue = Queue(client, "jobs")
+waits = [locked, queue.get, app.AsyncResult("task").get]
+wait_and_count(waits, lambda: native_calls["Client.watch"] >= len(waits), end_waits)
+watch = client.watch(key="key")
+wait_and_count([lambda: watch.next().value], lambda: True, lambda: client.set("key", "own"))
 """
-    assert output_of(program, "gevent", node) == ["True"] * 3
+    assert output_of(program, library, node) == ["0", "False", *["same"] * 3, "0", "True", "own"]
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("library", LIBRARIES)
+@pytest.mark.parametrize("store", ["client", "solo().start()"])
+def test_a_polled_watch_times_out_advances_and_can_be_closed(
+    node: RaftNode, library: str, store: str
+) -> None:
+    program = f"""
+store = {store}
+watch = store.watch(key="key")
+print(watch.next(0.0001), watch.next(0.05))
+for timeout in (0, -1, float("nan")):
+    try:
+        watch.next(timeout)
+    except BadRequestError:
+        print("refused")
+other = store.set("other", 1)
+until(lambda: watch.next(0.05) is None and watch.revision >= other)
+values = [*range(100), "x" * 900_000]
+for value in values:
+    store.set("key", value)
+print([next(watch).value for _ in values] == values)
+green.spawn(raft_py._threads.start_thread, watch.close)
+try:
+    watch.next()
+except NotRunningError:
+    print("closed")
+"""
+    assert output_of(program, library, node) == ["None", "None", *["refused"] * 3, "True", "closed"]
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("library", LIBRARIES)
+def test_an_idle_watch_of_celery_advances_its_revision(node: RaftNode, library: str) -> None:
+    """After an outage, a subscription continues from there. An old revision may have been compacted."""
+    program = """
+watch = app.backend._keys.watch(key="key", since=None)
+other = client.set("other", 1)
+until(lambda: watch.next(0.05) is None and watch.revision >= other)
+revisions = [client.set("key", n) for n in range(50)]
+print([(watch.next(TIMEOUT).revision, watch.revision) for _ in revisions] == [*zip(revisions, revisions)])
+"""
+    assert output_of(program, library, node) == ["True"]
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("library", LIBRARIES)
+def test_an_interrupted_request_completes(node: RaftNode, library: str) -> None:
+    program = """
+for n in range(40):
+    with green.Timeout(0, False):
+        run_blocking(cache.set_or_raise(str(n), True, None))
+until(lambda: all(run_blocking(cache.get(str(n))) for n in range(40)))
+print("stored")
+"""
+    assert output_of(program, library, node) == ["stored"]
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("library", LIBRARIES)
+def test_a_finalizer_can_call_during_other_calls(node: RaftNode, library: str) -> None:
+    program = """
+import gc
+
+class Guard:
+    def __init__(self):
+        self.cycle = self
+
+    def __del__(self):
+        released.append(run_blocking(cache.delete("guard")))
+        if len(released) < 100:
+            Guard()
+
+def read():
+    while len(released) < 100:
+        run_blocking(cache.get("a"))
+    ended.append(True)
+
+released, ended = [], []
+for _ in range(50):
+    green.spawn(read)
+green.sleep(0)
+gc.set_threshold(50, 1, 10**6)
+Guard()
+until(lambda: len(ended) == 50)
+print(len(released))
+"""
+    assert output_of(program, library, node) == ["100"]
+
+
+@pytest.mark.full
+def test_ctrl_c_at_any_step_of_the_reader_loses_no_result(node: RaftNode) -> None:
+    program = """
+import traceback
+from raft_py._kv import greenlets
+
+def interrupt(frame, event, _argument):
+    global steps_left
+    callers = [it.f_code.co_name for it, _ in traceback.walk_stack(frame)]
+    if "_deliver" not in callers or frame.f_code.co_filename != greenlets.__file__:
+        return None
+    steps_left -= 1
+    if steps_left == 0:
+        raise KeyboardInterrupt
+    return interrupt
+
+green.get_hub().exception_stream = None
+run_blocking(cache.set_or_raise("a", "value", None))
+interruptions = 0
+for steps_left in range(1, 21):
+    callers = [green.spawn(run_blocking, cache.get("a")) for _ in range(3)]
+    sys.settrace(interrupt)
+    try:
+        green.joinall(callers, TIMEOUT)
+    except KeyboardInterrupt:
+        interruptions += 1
+    sys.settrace(None)
+    assert [caller.get(timeout=TIMEOUT) for caller in callers] == ["value"] * 3
+print(interruptions)
+"""
+    assert output_of(program, "gevent", node) == ["20"]
+
+
+@pytest.mark.full
+@pytest.mark.skipif(sys.platform == "win32", reason="needs /dev/fd")
+def test_a_thread_that_ends_closes_its_descriptors(node: RaftNode) -> None:
+    program = """
+import contextlib, gc, stat
+
+def sockets():
+    gc.collect()
+    count = 0
+    for name in os.listdir("/dev/fd"):
+        with contextlib.suppress(OSError):
+            count += stat.S_ISSOCK(os.fstat(int(name)).st_mode)
+    return count
+
+def in_thread():
+    green.sleep(0)
+    yielded.append(yields(lambda: run_blocking(cache.get("a"))))
+
+yielded = []
+run_blocking(cache.get("a"))
+before = sockets()
+for count in range(1, 21):
+    raft_py._threads.start_thread(in_thread)
+    until(lambda: len(yielded) == count)
+until(lambda: sockets() < before + 10)
+print(all(yielded))
+"""
+    assert output_of(program, "gevent", node) == ["True"]
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("library", LIBRARIES)
+def test_an_exit_handler_can_call_after_that_of_the_package(node: RaftNode, library: str) -> None:
+    program = """
+import atexit
+atexit.unregister(raft_py._interpreter_exit._on_exit)
+atexit.register(app.send_task, "last", ignore_result=True)
+atexit.register(raft_py._interpreter_exit._on_exit)
+app.send_task("first", ignore_result=True)
+"""
+    output_of(program, library, node)
+    assert len(node.keys(f"{QUEUE}/items/")) == 2
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("library", LIBRARIES)
+def test_calls_in_an_outage_wait_together_and_it_is_logged_once(node: RaftNode, library: str) -> None:
+    program = """
+import io, logging, socket
+from raft_py._adapters.connection import Connection
+from raft_py._adapters.fail_fast import fail_fast
+
+def read():
+    try:
+        run_blocking(fail_fast(hung.backend, lambda _: hung.item("a", timeout=TIMEOUT)))
+    except RaftError as error:
+        errors.append(error)
+
+logging.getLogger("raft_py.cache").addHandler(logging.StreamHandler(log := io.StringIO()))
+server = socket.create_server(("127.0.0.1", 0))
+hung_client = RaftClient([f"127.0.0.1:{server.getsockname()[1]}"])
+hung = Connection(hung_client, Mode.BLOCKING)
+errors = []
+for _ in range(200):
+    green.spawn(read)
+green.sleep(0.1)
+run_blocking(cache.get("a"))  # It waits for none of them.
+print(len(errors))
+hung_client.close()
+until(lambda: len(errors) == 200)
+print(log.getvalue().count("the cache is unavailable"))
+"""
+    assert output_of(program, library, node) == ["0", "1"]
 
 
 @pytest.mark.full

@@ -35,6 +35,11 @@ def start_thread(work: Callable[[], object]) -> bool:
     return True
 
 
+def native_local() -> Any:
+    """Returns a `threading.local` that the greenlets of a thread share."""
+    return _unpatched(_thread, "_local")()
+
+
 def sleep(seconds: float) -> None:
     """Blocks the thread, with all its greenlets."""
     _unpatched(time, "sleep")(seconds)

@@ -21,13 +21,17 @@ _TIMEOUT, _OUTAGE_TIMEOUT, _OUTAGE_PERIOD = 1.0, 0.05, 5.0
 _outages: weakref.WeakKeyDictionary[Backend, float] = weakref.WeakKeyDictionary()
 
 
+def _has_outage(backend: Backend) -> bool:
+    return now() < _outages.get(backend, 0.0)
+
+
 async def fail_fast(backend: Backend, call: Callable[[float], Awaitable[T]]) -> T:
     """Gives a short timeout to a call of a node or client, and logs outages."""
-    is_outage = now() < _outages.get(backend, 0.0)
+    is_outage = _has_outage(backend)
     try:
         result = await call(_OUTAGE_TIMEOUT if is_outage else min(_TIMEOUT, backend.timeout))
     except UNAVAILABLE_ERRORS as error:
-        if not is_outage:
+        if not is_outage and not _has_outage(backend):  # A concurrent call may have reported it.
             _outages[backend] = now() + _OUTAGE_PERIOD
             warn_visibly(_LOG, f"the cache is unavailable, so reads miss and writes are dropped: {error}")
         raise

@@ -17,7 +17,7 @@ from raft_py._coroutines import Mode
 from raft_py._errors import RETRY_DELAY, NotRunningError, RaftError
 from raft_py._kv.backend import Backend
 from raft_py._kv.common_api import BlockingCalls, Calls
-from raft_py._kv.greenlets import yielding
+from raft_py._kv.greenlets import begin_watch, call_yielding
 from raft_py._kv.requests import Request
 from raft_py._kv.watch import AsyncWatch, Change, Watch, open_async_watch, path
 from raft_py._platform import call_in_loop, now
@@ -117,8 +117,6 @@ class BlockingIo:
     """Blocks the thread. With `is_wanted`, calls raise CallInterruptedError once that returns False, and
     NotRunningError once the node or client is closed."""
 
-    _mode = Mode.BLOCKING
-
     def __init__(self, store: Store, is_wanted: Callable[[], bool] | None = None) -> None:
         if not isinstance(store, BlockingCalls):
             raise TypeError(
@@ -128,13 +126,10 @@ class BlockingIo:
         self._store, self.backend, self._is_wanted = store, store._backend, is_wanted
         self._check = None if is_wanted is None else partial(_should_continue, self.backend, is_wanted)
 
-    def _call_native(self, call: Callable[[], T]) -> T:
-        return call()
-
     async def send(self, request: Request[T], max_timeout: float = math.inf) -> T:
         """Sends a request."""
         limit = min(max_timeout, self.backend.timeout)
-        return self._call_native(partial(self._store._send, request, limit, "linearizable", self._check))
+        return self._store._send(request, limit, "linearizable", self._check)
 
     async def take(self, request: Request[T], _undo: Undo, max_timeout: float = math.inf, /) -> T:
         """Sends a request. If a signal handler raises an exception meanwhile, the outcome is unknown."""
@@ -153,23 +148,23 @@ class BlockingIo:
             time.sleep(min(left, RETRY_DELAY))
 
     async def changes(self, condition: WatchCondition, seconds: float, poll: Poll | None) -> list[Change]:
-        """Waits for changes."""
+        """Waits for changes. Other greenlets run meanwhile, because an interrupted wait loses nothing."""
         deadline, needed = Deadline(seconds), condition.needed
         what = path(condition.prefix, condition.key, condition.since, False)
-        begin = partial(self._store._calls().watch, what, max(seconds, _MIN_TIMEOUT), self._check)
-        watch: Watch = Watch(self._call_native(begin))
-        while left := deadline.left():
-            needed -= condition.matches(changes := watch._take_revision(watch.next(left)))
-            if needed <= 0:
-                return changes
-            if poll is not None and not deadline.left():
-                deadline = Deadline(await poll())
+        watch: Watch = Watch(begin_watch(self._store._calls(), what, max(seconds, _MIN_TIMEOUT), self._check))
+        with watch:
+            while left := deadline.left():
+                needed -= condition.matches(changes := watch._take_revision(watch.next(left)))
+                if needed <= 0:
+                    return changes
+                if poll is not None and not deadline.left():
+                    deadline = Deadline(await poll())
         return []
 
     async def call(self, name: str, argument: object, max_timeout: float) -> Any:
         """Calls a native method."""
         limit = min(max_timeout, self.backend.timeout)
-        return await self.backend.call(self._mode, name, argument, limit, self._check)
+        return await self.backend.call(Mode.BLOCKING, name, argument, limit, self._check)
 
     async def end(self, lease: ManagedLease, limit: float = math.inf) -> None:
         """Releases a lease, even after cancellation."""
@@ -192,10 +187,18 @@ class YieldingIo(BlockingIo):
     """Lets other greenlets run during a request. A caller that they interrupt never gets the response, so
     this must not serve `Queue.get`, whose response is the only copy of an item."""
 
-    _mode = Mode.YIELDING
+    async def send(self, request: Request[T], max_timeout: float = math.inf) -> T:
+        """Sends a request."""
+        arguments = request.method, request.path, request.body, "linearizable"
+        return request.read(self._call("request", arguments, max_timeout))
 
-    def _call_native(self, call: Callable[[], T]) -> T:
-        return yielding(call)
+    async def call(self, name: str, argument: object, max_timeout: float) -> Any:
+        """Calls a native method."""
+        return self._call(name, (argument,), max_timeout)
+
+    def _call(self, name: str, arguments: tuple[object, ...], max_timeout: float) -> Any:
+        limit = min(max_timeout, self.backend.timeout)
+        return call_yielding(self._store._calls(), name, *arguments, limit, is_wanted=self._check)
 
 
 class _UncancellableTask(asyncio.Task):  # type: ignore[type-arg]

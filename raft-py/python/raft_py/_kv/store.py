@@ -10,9 +10,11 @@ from collections.abc import Callable, Iterable
 from typing import Any, TypeVar, cast, overload
 
 from raft_py import _models, _native
+from raft_py._coroutines import Mode
 from raft_py._generics import M
 from raft_py._kv import requests
 from raft_py._kv.common_api import BlockingCalls, Calls
+from raft_py._kv.greenlets import YieldingWatcher, begin_watch
 from raft_py._kv.lease import Lease
 from raft_py._kv.pagination import Items
 from raft_py._kv.requests import Page, Request
@@ -177,10 +179,10 @@ class Store(BlockingCalls):
         """
         calls = self._calls()  # after a stop and a start, a node may belong to another cluster
 
-        def begin(since: int | None, timeout: float | None) -> _native.Watcher:
-            return cast(_native.Watcher, calls.watch(path(prefix, key, since, previous), timeout))
+        def begin(since: int | None, timeout: float | None) -> _native.Watcher | YieldingWatcher:
+            return self._begin_watch(calls, path(prefix, key, since, previous), timeout)
 
-        def resume(since: int, timeout: float | None) -> _native.Watcher:
+        def resume(since: int, timeout: float | None) -> _native.Watcher | YieldingWatcher:
             # `Watch.next` reports an outage after the node's timeout, however long it may wait for a change.
             return begin(since, None if timeout is None else min(timeout, self._backend.timeout))
 
@@ -191,6 +193,11 @@ class Store(BlockingCalls):
         if isinstance(calls, _native.Node):
             return Watch(begin(since, timeout), resume, check_node, model)
         return Watch(begin(since, timeout), model=model)
+
+    def _begin_watch(
+        self, calls: _native.Cluster, what: str, timeout: float | None
+    ) -> _native.Watcher | YieldingWatcher:
+        return cast(_native.Watcher, calls.watch(what, timeout))
 
     def lease(self, ttl: float, *, on_lost: Callable[[], object] | None = None) -> Lease:
         """Creates a lease for use in a `with` block. Keys that are set with it are deleted when it ends.
@@ -210,8 +217,17 @@ class _BlockingView(Store):
         self._backend = client._backend
 
 
+class _AdapterView(_BlockingView):
+    """Its watches yield to other greenlets without polling."""
+
+    def _begin_watch(
+        self, calls: _native.Cluster, what: str, timeout: float | None
+    ) -> _native.Watcher | YieldingWatcher:
+        return begin_watch(calls, what, timeout)
+
+
 def blocking_view(client: object) -> Store | None:
     """Returns the blocking calls of any node or client, or None for anything else."""
-    return (
-        _BlockingView(client) if isinstance(client, Calls) else client if isinstance(client, Store) else None
-    )
+    if isinstance(client, Calls):
+        return _AdapterView(client) if client._mode is Mode.YIELDING else _BlockingView(client)
+    return client if isinstance(client, Store) else None

@@ -23,6 +23,7 @@ from raft_py._errors import (
     RaftTimeoutError,
 )
 from raft_py._generics import M, NamedTuple
+from raft_py._kv.greenlets import YieldingWatcher
 from raft_py._kv.handle import Handle
 from raft_py._kv.requests import key_value, parameter, text
 from raft_py._platform import call_in_loop
@@ -32,9 +33,10 @@ if TYPE_CHECKING:
     from typing_extensions import Self
 
 
-# With greenlets, a watch alternates between a short native wait and a sleep that lets others run.
-_GREENLET_WAIT = 0.001
-_GREENLET_SLEEP = 0.01
+# Seconds for which other greenlets run between two polls of a program's watch.
+_POLL_INTERVAL = 0.01
+# A call needs a timeout above zero.
+_MIN_TIMEOUT = 0.001
 # After so many seconds, a loop over an async watch lets other tasks run, even if more changes have arrived.
 _TIME_SLICE = 0.01
 
@@ -122,8 +124,8 @@ class Watch(_Watch[M]):
 
     def __init__(
         self,
-        native: _native.Watcher,
-        again: Callable[[int, float | None], _native.Watcher] | None = None,
+        native: _native.Watcher | YieldingWatcher,
+        again: Callable[[int, float | None], _native.Watcher | YieldingWatcher] | None = None,
         check_node: Callable[[], None] = lambda: None,
         model: type[M] | None = None,
     ) -> None:
@@ -155,19 +157,22 @@ class Watch(_Watch[M]):
             self._has_ended = False
             if self._resume is None:  # it was closed meanwhile
                 self._native.close()
-            timeout = max(end - time.monotonic(), _GREENLET_WAIT)
+            timeout = max(end - time.monotonic(), _MIN_TIMEOUT)
         try:
-            # gevent and eventlet replace `sleep`. The greenlet that will make the change has to run, too.
-            while not isinstance(time.sleep, BuiltinFunctionType) and end - time.monotonic() > _GREENLET_WAIT:
-                if (response := self._native.next(_GREENLET_WAIT)) is not None:
-                    return self._take(response)
-                time.sleep(_GREENLET_SLEEP)
-                timeout = max(end - time.monotonic(), _GREENLET_WAIT)
-            response = self._native.next(timeout)
+            response = self._receive(timeout)
         except TRANSIENT_ERRORS:
             self._has_ended = True
             raise
         return None if response is None else self._take(response)
+
+    def _receive(self, timeout: float | None) -> Any:
+        native = self._native
+        # gevent and eventlet replace `sleep`. The greenlet that will make the change has to run, too.
+        if isinstance(time.sleep, BuiltinFunctionType) or isinstance(native, YieldingWatcher):
+            return native.next(timeout)
+        if timeout is not None and not timeout > 0:
+            return native.next(timeout)  # It refuses the timeout.
+        return _poll(native, math.inf if timeout is None else timeout)
 
     def _received_revision(self) -> int:
         return self._native.revision
@@ -196,6 +201,17 @@ class Watch(_Watch[M]):
             with contextlib.suppress(OverloadedError, RaftTimeoutError):
                 self._check_node()
             time.sleep(RETRY_DELAY)
+
+
+def _poll(watcher: _native.Watcher, seconds: float) -> Any:
+    """As `watcher.next`, but other greenlets run meanwhile."""
+    end = time.monotonic() + seconds
+    while True:
+        response = watcher.poll()
+        left = end - time.monotonic()
+        if response is not None or left <= 0:
+            return response
+        time.sleep(min(left, _POLL_INTERVAL))
 
 
 def next_revision(watch: Watch[Any], timeout: float) -> list[Change]:
