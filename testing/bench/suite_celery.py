@@ -9,13 +9,29 @@ import time
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 from raft_harness import Cluster, Process, procfs
 from raft_harness.web_servers import kill_group
 from redis_servers import REDIS, redis_server
 from suite_model import OURS, Row, Run, Workload
 from suite_queue import NEEDS, VALUE
+
+
+class Pool(NamedTuple):
+    """How a worker starts: the code that must run before all imports, and its options."""
+
+    prelude: str
+    options: Sequence[str]
+
+
+PREFORK = Pool("", ["-c", "2"])
+# The tasks go to the first queue, which is Celery's default. The worker waits for the others meanwhile.
+QUEUES = ["celery", *(f"idle{n}" for n in range(15))]
+GEVENT = Pool(
+    "from gevent import monkey; monkey.patch_all()",
+    ["--pool", "gevent", "-c", "100", "--task-events", "--queues", ",".join(QUEUES)],
+)
 
 
 def length(value: str) -> int:
@@ -32,9 +48,12 @@ def application(url: str) -> Any:
 
 
 @contextmanager
-def worker(run: Run, url: str) -> Iterator[Any]:
+def worker(run: Run, url: str, pool: Pool) -> Iterator[Any]:
     """Starts a worker, and returns its application and its process ID once it has run a task."""
-    program = f"import suite_celery; suite_celery.application({url!r}).worker_main(['worker', '-c', '2'])"
+    arguments = ["worker", *pool.options]
+    program = (
+        f"{pool.prelude}\nimport suite_celery; suite_celery.application({url!r}).worker_main({arguments})"
+    )
     env = {"PYTHONPATH": os.pathsep.join(sys.path)}
     (log := run.directory / "workers/all.log").parent.mkdir(exist_ok=True)
     process = Process([sys.executable, "-c", program], log, env=env)
@@ -61,23 +80,32 @@ def one_round(app: Any, pids: Sequence[int], count: int) -> tuple[float, float]:
     return count / (time.perf_counter() - began), (cpu_seconds(pids) - used) / count * 1e6
 
 
+def compare(run: Run, nodes: int, pool: Pool) -> dict[str, list[tuple[float, float]]]:
+    """Returns the results of each system's rounds. The systems take turns."""
+    with ExitStack() as stack:
+        cluster = stack.enter_context(Cluster(run.directory / f"{OURS}{nodes}", nodes)).start()
+        port, redis = stack.enter_context(redis_server(run.directory))
+        ours, our_worker = stack.enter_context(worker(run, f"raft://{cluster.endpoints}", pool))
+        theirs, their_worker = stack.enter_context(worker(run, f"redis://127.0.0.1:{port}", pool))
+        our_pids = [our_worker, *(node.process.pid for node in cluster)]
+        results: dict[str, list[tuple[float, float]]] = {OURS: [], REDIS: []}
+        for _ in range(run.scaled(5)):
+            results[OURS].append(one_round(ours, our_pids, run.scaled(1000)))
+            results[REDIS].append(one_round(theirs, [their_worker, redis], run.scaled(1000)))
+        return results
+
+
 def measure(run: Run) -> None:
     for nodes in (1, 3):
-        with ExitStack() as stack:
-            cluster = stack.enter_context(Cluster(run.directory / f"{OURS}{nodes}", nodes)).start()
-            port, redis = stack.enter_context(redis_server(run.directory))
-            ours, our_worker = stack.enter_context(worker(run, f"raft://{cluster.endpoints}"))
-            theirs, their_worker = stack.enter_context(worker(run, f"redis://127.0.0.1:{port}"))
-            systems = {
-                OURS: (ours, [our_worker, *(node.process.pid for node in cluster)]),
-                REDIS: (theirs, [their_worker, redis]),
-            }
-            rounds = [
-                [one_round(*it, run.scaled(1000)) for it in systems.values()] for _ in range(run.scaled(5))
-            ]
-            for system, results in zip(systems, zip(*rounds, strict=True), strict=True):
-                for metric, values in zip(("rate", "cpu"), zip(*results, strict=True), strict=True):
-                    run.record(f"{metric} {nodes}", values, system)
+        for system, rounds in compare(run, nodes, PREFORK).items():
+            run.record(f"rate {nodes}", [rate for rate, _ in rounds], system)
+            run.record(f"cpu {nodes}", [cpu for _, cpu in rounds], system)
+
+
+def measure_gevent(run: Run) -> None:
+    for system, rounds in compare(run, 1, GEVENT).items():
+        run.record("time", [1e6 / rate for rate, _ in rounds], system)
+        run.record("cpu", [cpu for _, cpu in rounds], system)
 
 
 ROWS = [
@@ -86,4 +114,15 @@ ROWS = [
     Row("cpu 1", "CPU time of all processes for a Celery task, one node", "µs"),
     Row("cpu 3", "… three nodes", "µs"),
 ]
-WORKLOADS = [Workload("celery", measure, ROWS, 180, paired=True, baseline=REDIS, needs=(*NEEDS, "Celery"))]
+GEVENT_ROWS = [
+    Row("time", "Time for a Celery task through a gevent worker with 16 queues and events", "µs"),
+    Row("cpu", "… CPU time of all processes", "µs"),
+]
+CELERY_NEEDS = (*NEEDS, "Celery")
+GEVENT_NEEDS = (*CELERY_NEEDS, "gevent")
+WORKLOADS = [
+    Workload("celery", measure, ROWS, 180, paired=True, baseline=REDIS, needs=CELERY_NEEDS),
+    Workload(
+        "celery-gevent", measure_gevent, GEVENT_ROWS, 90, paired=True, baseline=REDIS, needs=GEVENT_NEEDS
+    ),
+]

@@ -20,9 +20,9 @@ from raft_harness import TIMEOUT, Process, eventually
 from raft_harness.proxy import LatencyProxy
 from raft_harness.web_servers import kill_group
 from redis_servers import REDIS, redis_server
-from suite_celery import application
+from suite_celery import CELERY_NEEDS, application
 from suite_model import OURS, Row, Run, Workload
-from suite_queue import NEEDS, VALUE
+from suite_queue import VALUE
 from suite_web import ROUND_TRIP, ThreeHosts
 
 NODES = SimpleNamespace()
@@ -196,7 +196,6 @@ WAIT_ROWS = [
     Row("median", "Median wait of Celery tasks of 3 s, with three workers 30 ms apart at 60 % load", "ms"),
     Row("p95", "… their p95", "ms"),
 ]
-CELERY_NEEDS = (*NEEDS, "Celery")
 WORKLOADS = [
     Workload("celery-hosts", measure, ROWS, 240, paired=True, baseline=REDIS, needs=CELERY_NEEDS),
     Workload("celery-waits", measure_waits, WAIT_ROWS, 140, paired=True, baseline=REDIS, needs=CELERY_NEEDS),
