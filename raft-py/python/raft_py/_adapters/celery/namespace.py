@@ -17,7 +17,6 @@ from raft_py._adapters.celery.tokens import warn_of_token_as_user, without_token
 from raft_py._adapters.connection import Connection, EndpointError, checked_prefix, location_in
 from raft_py._coroutines import Mode, run_blocking
 from raft_py._errors import ConfigError, TooLargeError
-from raft_py._kv.greenlets import yielding
 from raft_py._kv.recipe_io import Deadline, YieldingIo
 from raft_py._kv.requests import Request
 from raft_py._kv.store import Store, blocking_view
@@ -70,7 +69,7 @@ class Namespace:
 
     def watch(self, prefix: str = "", *, key: str | None = None, since: int | None) -> Watch[Any]:
         """Begins a watch. Other greenlets run while it is being established."""
-        return yielding(partial(self.store.watch, prefix, key=key, since=since))
+        return self.store.watch(prefix, key=key, since=since)
 
 
 def _split_prefix(url: str) -> tuple[str, str | None]:
