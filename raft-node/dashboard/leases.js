@@ -66,13 +66,18 @@ function lockRow(lock) {
     h("td", {}, ...lines, more > 0 ? h("small", {}, `and ${plural(more, "more holder", "more holders")}`) : null));
 }
 
+/** @returns {string} The qualifier for an empty list, from which a token's prefixes may hide items. */
+function visibility() {
+  return "Authorization" in credentials() ? " that your token can read" : "";
+}
+
 /**
  * @param {Lease} lease
  * @returns {HTMLElement} Its table row, without the remaining time.
  */
 function leaseRow({ lease, ttl_ms: ttl, key_count: count, keys }) {
   const more = count - keys.length;
-  const note = count === 0 ? "No keys" : `and ${plural(more, "more key", "more keys")}`;
+  const note = count === 0 ? `No keys${visibility()}` : `and ${plural(more, "more key", "more keys")}`;
   return h("tr", { "data-lease": lease },
     h("th", { scope: "row" }, ...leaseId(lease)),
     h("td", {}, h("span", { class: "remaining" }), h("small", {}, `TTL ${age(ttl)}`)),
@@ -108,8 +113,7 @@ export class Leases {
     const isPaged = hasMoreLocks === undefined && (more || this.#after !== null);
     const prefix = byId("lock-prefix").value;
     const isFiltered = isPaged || hasMoreLocks || prefix !== "";
-    const visibility = "Authorization" in credentials() ? " that your token can read" : "";
-    text(byId("no-locks"), isFiltered ? "No matching locks." : `No lock${visibility} is held.`);
+    text(byId("no-locks"), isFiltered ? "No matching locks." : `No lock${visibility()} is held.`);
     text(byId("locks-scope"), isPaged ? "Only for the leases on this page" : hasMoreLocks ? "There are more locks: filter by name" : "");
     fill(byId("lock-rows"), locks, () => locks.map(lockRow));
     // The remaining times are updated in place, so that links keep the keyboard focus.

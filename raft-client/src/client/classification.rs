@@ -54,6 +54,9 @@ impl Problem {
         if status == 401 && ErrorCause::of(&detail) != Some(ErrorCause::UnknownCommonName) {
             detail = endpoint.unauthorized();
         }
+        if ErrorCause::of(&detail) == Some(ErrorCause::TlsRequired) {
+            detail.push_str(", and name the cluster's CA certificate in RAFT_TLS_CA");
+        }
         ClientError::Problem { code, status, detail }
     }
 }

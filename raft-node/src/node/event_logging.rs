@@ -1,8 +1,7 @@
 //! Logs what the replica reports.
 
 use raft_core::disk::DiskFault;
-use raft_core::disk::DiskHealth;
-use raft_core::replica::{Notice, SnapshotDifference};
+use raft_core::replica::{Notice, Replica, SnapshotDifference};
 
 use super::{Explanation, explain};
 
@@ -23,10 +22,11 @@ pub(super) fn log_problems(explanation: &Explanation) {
 }
 
 /// Logs what happened to the disk.
-pub(super) fn log_disk_notice(notice: &Notice, health: &DiskHealth) {
+pub(super) fn log_disk_notice(notice: &Notice, replica: &Replica) {
+    let health = replica.disk_health();
     match notice {
         Notice::DiskHangs { waited } => {
-            let advice = explain::HUNG_ADVICE;
+            let advice = explain::hung_advice(replica);
             tracing::error!(target: LOG_TARGET,
                 "this node's disk has not answered for {waited:?}: until it does, the node neither leads nor \
                  votes. {advice}"

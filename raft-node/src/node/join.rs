@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use raft_core::types::{ClusterId, NodeId};
 
 use super::{Input, Node};
+use crate::api::protocol::ErrorCause;
 use crate::client::{Client, ClientConfig, ClientError, Member, NewMember, Status};
 use crate::settings::config::Config;
 use crate::settings::with_setting_names;
@@ -217,6 +218,11 @@ async fn is_running(node: &Node, members: &[Member], id: &str) -> Result<bool, C
 /// replaces, or one that still runs.
 async fn refusal(client: &Client, wanted: &NewMember, error: &ClientError) -> String {
     let members = match error {
+        ClientError::Problem { detail, .. } if ErrorCause::of(detail) == Some(ErrorCause::TlsRequired) => {
+            return "the cluster speaks TLS only: start this node with a certificate from the cluster's CA \
+                    (see --tls-ca, --tls-cert and --tls-key)"
+                .to_owned();
+        }
         ClientError::Problem { status: 409, .. } => client.members().await.ok(),
         _ => None,
     };

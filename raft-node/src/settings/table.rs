@@ -217,8 +217,8 @@ pub const SETTINGS: &[Setting] = &[
          none]",
     ),
     option("max-cluster-version", Some("N"), set_max_cluster_version).for_a_node(
-        "Hold the cluster version at N or below, so that an upgrade can be rolled back; 0.6.0 has version 7 \
-         [default: none]",
+        "Hold the cluster version at N or below, so that an upgrade can be rolled back; releases since 0.7.0 \
+         have version 8 [default: none]",
     ),
     option("replace", Some("NODE_ID"), set_replace).for_a_node(
         "With --join: take the place of this failed voter, which is removed [default: none]",
@@ -413,9 +413,7 @@ fn set_metrics_address(options: &mut ServerOptions, text: &str) -> Result<(), St
 
 fn set_max_cluster_version(options: &mut ServerOptions, text: &str) -> Result<(), String> {
     let Ok(version @ 1..) = text.parse() else {
-        return Err(format!(
-            "{text:?} is no cluster version: give a whole number from 1, such as 7 for 0.6.0"
-        ));
+        return Err(format!("{text:?} is no cluster version: give a whole number from 1, such as 8"));
     };
     options.max_cluster_version = Some(version);
     Ok(())
@@ -451,6 +449,12 @@ fn set_certificate(config: &mut Config, path: PathBuf) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_example_for_downgrades_is_the_latest_cluster_version() {
+        let help = Setting::named("max-cluster-version").unwrap().node_help;
+        assert!(help.contains(&format!("version {} ", raft_core::types::Level::LATEST.0)), "{help}");
+    }
 
     #[test]
     fn each_setting_has_its_three_names() {

@@ -8,7 +8,7 @@ use raft_node::config::{Storage, documented_cluster, parse_peers};
 use raft_node::core::types::NodeId;
 use raft_node::offline::RecoveryPlan;
 
-use super::args::ClusterArgs;
+use super::args::{ClusterArgs, MAX_NODES};
 use crate::failure::Failure;
 use crate::path_expansion;
 use crate::settings::SettingLayers;
@@ -144,12 +144,12 @@ impl LaunchPlan {
             return Ok(stored);
         }
         Err(Failure::usage(format!(
-            "--nodes {} does not match the data in {}, whose cluster has the members {}: give --nodes {} to \
-             use that data, or --data-dir with another directory to start a new cluster",
+            "--nodes {} does not match the data in {}, whose cluster has the members {}: {} to use that \
+             data, or give --data-dir with another directory to start a new cluster",
             self.members.len(),
             base.display(),
             stored.iter().map(NodeId::as_str).collect::<Vec<_>>().join(", "),
-            stored.len(),
+            how_to_start(&stored),
         )))
     }
 
@@ -209,6 +209,16 @@ impl LaunchPlan {
         }
         arguments.extend(self.forwarded_flags.iter().cloned());
         arguments
+    }
+}
+
+/// Says how to start these members. `--nodes` starts only `node_0` and its successors, without gaps.
+fn how_to_start(members: &[NodeId]) -> String {
+    let is_member = |n| members.iter().any(|id| id.as_str() == format!("node_{n}"));
+    if members.len() <= usize::from(MAX_NODES) && (0..members.len()).all(is_member) {
+        format!("give --nodes {}", members.len())
+    } else {
+        "start each member with its own raft-server command".to_owned()
     }
 }
 
@@ -276,6 +286,22 @@ mod tests {
             "--ephemeral --data-dir x",
         ] {
             assert!(plan(line).is_err(), "{line:?} was taken");
+        }
+    }
+
+    #[test]
+    fn a_size_is_advised_only_if_it_starts_all_members() {
+        for (numbers, size) in [
+            (&[0][..], Some(1)),
+            (&[0, 1, 2], Some(3)),
+            (&[0, 1, 3], None),
+            (&[1, 2], None),
+            (&[0, 1, 2, 3, 4, 5, 6, 7, 8, 9], None),
+        ] {
+            let members: Vec<_> =
+                numbers.iter().map(|n| NodeId::new(&format!("node_{n}")).unwrap()).collect();
+            let advice = how_to_start(&members);
+            assert_eq!(advice.strip_prefix("give --nodes ").map(|n| n.parse().unwrap()), size, "{advice}");
         }
     }
 

@@ -283,7 +283,7 @@ fn its_data_is_kept_and_refuses_a_size_that_cannot_use_it() {
         for other in refused {
             let arguments = ["cluster", "--no-dashboard", "--base-port", &base.to_string(), "--nodes", other];
             let line = refusal(&run(directory.path(), &arguments));
-            let advice = format!("give --nodes {size} to use that data, or --data-dir");
+            let advice = format!("give --nodes {size} to use that data, or give --data-dir");
             assert!(line.contains("the data in raft-data") && line.contains(&advice), "{line}");
             assert_eq!(directory.path().join("raft-data").read_dir().unwrap().count(), size);
         }

@@ -90,9 +90,12 @@ pub(super) fn describe_key_pair_error(error: &Error) -> String {
 /// Explains why there is no TLS connection to a server.
 pub(super) fn handshake_error(error: &io::Error, server: &str, ca: &Path, advice: TlsAdvice) -> io::Error {
     let message = match tls_error(error) {
-        Some(Error::InvalidMessage(InvalidMessage::InvalidContentType)) => {
-            "the server does not speak TLS: use http://, or start it with certificates".to_owned()
-        }
+        // Never advise a connection without TLS here: it would carry the caller's token.
+        Some(Error::InvalidMessage(InvalidMessage::InvalidContentType)) => format!(
+            "the server does not speak TLS, but the CA certificate {} was given: start the server with its \
+             certificate, so that tokens and data are encrypted",
+            ca.display()
+        ),
         Some(error @ Error::InvalidCertificate(why)) => {
             use CertificateError::{BadSignature, UnknownIssuer};
             let advice = if matches!(why, BadSignature | UnknownIssuer) { advice.unknown_ca } else { "" };

@@ -6,11 +6,9 @@ use raft_core::types::{NodeId, Time};
 
 use super::Reason;
 
-/// Advice for a node whose disk hangs.
-pub(in crate::node) const HUNG_ADVICE: &str = "\
+const HUNG_ADVICE: &str = "\
     No acknowledged write is lost, and the node recovers automatically once the disk responds. If it does \
-    not, look for the cause (the kernel's log, a full or throttled volume, a storage network that is down), \
-    or stop this host: the others continue without it";
+    not, look for the cause (the kernel's log, a full or throttled volume, a storage network that is down)";
 
 /// Advice for a node whose log is no longer at its path.
 pub(in crate::node) const GONE_ADVICE: &str = "\
@@ -30,13 +28,23 @@ pub(super) fn data_gone(node_id: &NodeId, health: &DiskHealth) -> Option<Reason>
     Some(Reason::about(node_id, "data_gone", detail, format!("{GONE_ADVICE}.")))
 }
 
-pub(super) fn hung_disk(node_id: &NodeId, health: &DiskHealth, now: Time) -> Option<Reason> {
-    let waited = now.since(health.hung_since?).as_millis();
+/// Returns the advice for a node whose disk hangs.
+pub(in crate::node) fn hung_advice(replica: &Replica) -> String {
+    let consensus = replica.consensus();
+    if consensus.configuration().has_majority(|voter| voter != consensus.id()) {
+        format!("{HUNG_ADVICE}, or stop this host: the others continue without it")
+    } else {
+        HUNG_ADVICE.to_owned()
+    }
+}
+
+pub(super) fn hung_disk(node_id: &NodeId, replica: &Replica, now: Time) -> Option<Reason> {
+    let waited = now.since(replica.disk_health().hung_since?).as_millis();
     let detail = format!(
         "This node's disk has not responded for {waited} ms: until it does, the node does not lead, stand \
          for election or vote"
     );
-    Some(Reason::about(node_id, "disk_hung", detail, format!("{HUNG_ADVICE}.")))
+    Some(Reason::about(node_id, "disk_hung", detail, format!("{}.", hung_advice(replica))))
 }
 
 pub(super) fn full_disk(node_id: &NodeId, health: &DiskHealth) -> Option<Reason> {

@@ -1,8 +1,10 @@
 //! Explains members that have lost data, or wait to be admitted with a new data directory.
 
+use std::path::Path;
+
 use raft_core::consensus::{Admission, AdmissionState, Consensus, SuspensionReason};
 use raft_core::replica::Replica;
-use raft_core::types::{LogIndex, NodeId};
+use raft_core::types::{Incarnation, LogIndex, NodeId};
 
 use super::{Reason, others};
 use crate::settings::config::{Config, documented_cluster, split_address};
@@ -78,25 +80,47 @@ pub(super) fn standing(config: &Config, replica: &Replica) -> Option<Reason> {
                 needed - witnesses.len()
             );
             let advice = format!(
-                "{}A new cluster forms once {} of its {} members have connected, and supports TTLs, locks \
-                 and transactions once all have. From then on, a quorum is enough.",
+                "{}A new cluster forms once {}. From then on, a quorum is enough.",
                 // The hint has already said so.
                 if hint.is_empty() { format!("Start {missing}. ") } else { String::new() },
-                needed + 1,
-                consensus.configuration().voter_count()
+                bootstrap_condition(needed + 1, consensus.configuration().voter_count())
             );
             ("not_admitted", detail, advice)
         }
         (AdmissionState::Wiped { peer, known }, None) => {
-            let own = consensus.incarnation();
-            let detail = format!(
-                "This member has lost its data: {peer} knows it with another data directory (incarnation \
-                 {known}; this one is {own})"
-            );
+            let evidence = wiped_evidence(config, replica, peer, *known);
+            let detail = format!("This member has lost its data: {evidence}");
             ("wiped", detail, format!("{}.", wiped_advice(admission)))
         }
     };
     Some(Reason::about(&config.node_id, code, detail, advice))
+}
+
+/// Says how many of a new cluster's members must connect.
+fn bootstrap_condition(needed: usize, members: usize) -> String {
+    if needed == members {
+        return format!("all {members} members have connected");
+    }
+    format!(
+        "{needed} of its {members} members have connected, and supports TTLs, locks and transactions once \
+         all have"
+    )
+}
+
+/// Says why a member is taken to have lost its data. It names the directory, because a relative path and
+/// another working directory have the same effect.
+pub(in crate::node) fn wiped_evidence(
+    config: &Config,
+    replica: &Replica,
+    peer: &NodeId,
+    known: Incarnation,
+) -> String {
+    let storage = config.storage.directory().map_or("ephemeral storage".into(), Path::to_string_lossy);
+    let own = replica.consensus().incarnation();
+    format!(
+        "{peer} knows it with another data directory (incarnation {known}), but it was started with \
+         {storage} (incarnation {own})"
+    )
 }
 
 /// Tells a user who gave no peer list how to continue. It is part of the detail, which errors quote.

@@ -35,11 +35,11 @@ use crate::node::transport::LinkStates;
 use crate::settings;
 use crate::settings::config::Config;
 
-pub(super) use disks::{GONE_ADVICE, HUNG_ADVICE, disk_full_advice};
+pub(super) use disks::{GONE_ADVICE, disk_full_advice, hung_advice};
 pub(super) use failures::{diverged_advice, stopping};
 pub(super) use forks::{TWO_CLUSTERS_ADVICE, rollback_recovered};
 pub(super) use inbound::UNREACHABLE_BY_PEERS;
-pub(super) use lost_data::{ROLLBACK_ADVICE, WIPED_ADVICE};
+pub(super) use lost_data::{ROLLBACK_ADVICE, WIPED_ADVICE, wiped_evidence};
 pub(super) use replica_differences::difference_advice;
 pub(super) use snapshots::SNAPSHOT_ADVICE;
 
@@ -69,7 +69,7 @@ pub(super) fn of(view: NodeView<'_>) -> Explanation {
     let replies = hung.is_empty() && halted.is_empty();
     reasons.extend(halted.into_iter().chain(hung).chain(state_machines::failed_upgrades(view)));
     reasons.extend(state_machines::store_waits(view));
-    reasons.extend(disks::hung_disk(&config.node_id, replica.disk_health(), now));
+    reasons.extend(disks::hung_disk(&config.node_id, replica, now));
     reasons.extend(disks::data_gone(&config.node_id, replica.disk_health()));
     let has_data = disks::gone(replica.disk_health()).is_none();
     if has_data {

@@ -290,3 +290,25 @@ fn a_new_node_says_once_which_peers_to_start() {
     config.peers.clear();
     assert!(text(&config).contains(". Start b, c. A new cluster forms"), "{}", text(&config));
 }
+
+#[test]
+fn a_new_node_names_a_second_condition_only_if_it_differs() {
+    for (size, condition) in [
+        (2, "once all 2 members have connected. From then on"),
+        (3, "once all 3 members have connected. From then on"),
+        (4, "once 3 of its 4 members have connected, and supports TTLs"),
+        (5, "once 4 of its 5 members have connected, and supports TTLs"),
+    ] {
+        let replica = receiving(&["a", "b", "c", "d", "e"][..size], []);
+        let advice = lost_data::standing(&Config::new(id("a"), 1), &replica).unwrap().advice;
+        assert!(advice.contains(condition), "{advice}");
+    }
+}
+
+#[test]
+fn a_host_with_a_hung_disk_may_be_stopped_only_if_the_others_are_a_quorum() {
+    for (members, may_stop) in [(&["a"][..], false), (&["a", "b"], false), (&["a", "b", "c"], true)] {
+        let advice = hung_advice(&receiving(members, []));
+        assert_eq!(advice.contains("stop this host"), may_stop, "{members:?}: {advice}");
+    }
+}
