@@ -30,15 +30,17 @@ EXPECTED_PHRASES = [
 
 
 def assert_reports_wipe(wiped: Node) -> None:
+    phrases = [*EXPECTED_PHRASES, f"it was started with {wiped.data} (incarnation"]
+
     def told() -> bool:
         reasons = [r for r in wiped.why()["reasons"] if r["code"] == "wiped"]
-        return any(all(word in f"{r['detail']}. {r['advice']}" for word in EXPECTED_PHRASES) for r in reasons)
+        return any(all(word in f"{r['detail']}. {r['advice']}" for word in phrases) for r in reasons)
 
     eventually(told, f"{wiped} says at /api/why that it was wiped, and what to do")
     health = wiped.http.get("/health")
     assert health.status == 503, "without a vote it is not healthy"
     assert health.json()["detail"]
-    eventually(lambda: all(word in wiped.log_text() for word in EXPECTED_PHRASES), "its log says so too")
+    eventually(lambda: all(word in wiped.log_text() for word in phrases), "its log says so too")
 
 
 def assert_equal(nodes: list[Node]) -> None:

@@ -237,3 +237,34 @@ def test_members_that_do_not_trust_each_other_say_so(make_cluster: MakeCluster, 
     for node, (_, error) in list(zip(cluster, started_with, strict=True))[1:]:
         advised = re.compile(f"node_0 cannot be reached at .*: {error}.* certificates from the same")
         eventually(lambda: advised.search(node.log_text()), f"{node} says why")  # noqa: B023
+
+
+def test_a_client_with_a_ca_is_not_told_to_give_up_tls(make_cluster: MakeCluster, tmp_path: Path) -> None:
+    node = make_cluster(1).start()[0]
+    authority = str(Certificates.make(tmp_path / "certs", "node_0").authority)
+    for endpoint in (node.address, f"https://{node.address}"):
+        options = ["--endpoints", endpoint, "--tls-ca", authority, "--timeout", "2s"]
+        refused = raft_server("client", "get", "k", *options)
+        assert f"does not speak TLS, but the CA certificate {authority} was given" in refused.err
+        assert "http://" not in refused.err
+
+
+def test_callers_without_tls_are_told_which_files_they_need(
+    make_cluster: MakeCluster, tmp_path: Path
+) -> None:
+    node = make_cluster(1, kind=TlsCluster).start()[0]
+    for command in (["get", "k"], ["set", "k", "v"], ["watch", "k"], ["status"], ["why"]):
+        refused = raft_server("client", "--endpoints", node.address, *command)
+        assert "CA certificate in RAFT_TLS_CA" in refused.out + refused.err, command
+    with RaftClient([node.address]) as client, pytest.raises(RaftError, match="RAFT_TLS_CA") as raised:
+        client.get("k")
+    assert raised.value.code == "bad_request"
+
+    (port,) = free_ports(1)
+    options = ["--join", node.address, "--ephemeral"]
+    joining = Process([server_binary(), "new", str(port), *options], tmp_path / "joining.log")
+    try:
+        eventually(lambda: "--tls-ca, --tls-cert and --tls-key" in joining.output(), "it names the options")
+        assert "use https://" not in joining.output()
+    finally:
+        joining.kill()

@@ -276,6 +276,18 @@ def test_a_prefix_token_sees_the_store_size_but_only_its_own_folders(
 
 
 @pytest.mark.full
+def test_a_lease_with_hidden_keys_is_not_shown_as_empty(
+    guarded: Cluster, admin: RaftClient, open_dashboard: OpenDashboard
+) -> None:
+    with admin.lease(60) as lease:
+        admin.set("hidden/key", 1, lease=lease)
+        dashboard = open_dashboard(guarded[0], view="leases")
+        log_in(dashboard, admin.add_token("empty-leases", role="read", prefixes=["own/"]))
+        row = dashboard.find(f'[data-lease="{lease.id}"]')
+        expect(row).to_contain_text("No keys that your token can read", timeout=TIMEOUT_MS)
+
+
+@pytest.mark.full
 def test_a_prefix_token_sees_only_its_own_locks_and_leased_keys(guarded: Cluster, admin: RaftClient) -> None:
     token = admin.add_token("leases", role="read", prefixes=["own/"])
     with admin.lease(60) as lease:
