@@ -25,6 +25,7 @@ mod lease_clock;
 mod message_filtering;
 mod non_members;
 mod objects;
+mod slow_disk;
 mod slow_links;
 mod tasks;
 mod turn_work;

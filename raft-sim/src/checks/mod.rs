@@ -18,6 +18,7 @@
 //! | followers have the entries that the leader believes they have | Figure 2 | `match_index` |
 //! | servers that applied the same entries have the same state | – | `state_hash` |
 //! | a snapshot is the same on all servers, and durable before the log is removed | §7 | `snapshots` |
+//! | the log counts its unsynced bytes correctly, also in a replay | – | `unsynced_bytes` |
 //! | a leader's disk is responsive | – | `hung_disk` |
 //! | recovery detects corrupt logs and snapshots | – | `log_corruption`, `snapshot_corruption` |
 //! | running ahead of an object gives the same state as sequential replay | – | `sequential_replay` |
@@ -79,6 +80,7 @@ pub(crate) mod snapshot_corruption;
 mod snapshots;
 mod state_hash;
 mod state_machine_safety;
+pub(crate) mod unsynced_bytes;
 
 use raft_core::consensus::Configuration;
 use raft_core::disk::DiskOp;
@@ -269,6 +271,7 @@ impl Checks {
         self.commit_rule.check(server.at, server.id, consensus);
         self.state_machine_safety.check(server);
         self.state_hash.check(server);
+        unsynced_bytes::check(server.at, consensus.log());
         self.match_index.check(&self.servers, consensus, &self.persist_before_send, &self.log_matching);
         self.first_release.check(server, kept)
     }

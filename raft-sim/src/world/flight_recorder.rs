@@ -6,12 +6,13 @@ use bytes::Bytes;
 use raft_core::consensus::Observation;
 use raft_core::disk::SnapshotFile;
 use raft_core::kv::{self, ListingResult, QueryAnswer, Store};
-use raft_core::recording::{Header, Recorder, ReplayError, ReplayStep, replay};
+use raft_core::recording::{Header, Observer, Recorder, ReplayError, ReplayStep, replay_observed};
 use raft_core::replica::{Action, CheckpointBase, Event, Replica, Reply, ResumeError};
 use raft_core::state_machine::StateMachine;
 use raft_core::types::{NodeId, Time};
 
 use super::World;
+use crate::checks::unsynced_bytes;
 
 /// In worlds that make recordings, a recording begins at one in this many turns.
 const START_ONE_IN: u64 = 400;
@@ -49,6 +50,24 @@ impl Recording {
     fn begin(&mut self, node_id: &NodeId, replica: &Replica) {
         self.bytes.extend_from_slice(self.recorder.begin(&header(node_id), &replica.checkpoint()));
         self.files.push(self.actions.len());
+    }
+}
+
+/// Collects the actions of a replay, and checks the log of the replica that it resumes.
+struct ReplayedServer {
+    at: usize,
+    actions: Vec<Action>,
+}
+
+impl Observer for ReplayedServer {
+    fn tell(&mut self, _: Time, step: ReplayStep<'_>) {
+        if let ReplayStep::Action(action) = step {
+            self.actions.push(action.clone());
+        }
+    }
+
+    fn after_drain(&mut self, _: Time, replica: &Replica, _: &[Action]) {
+        unsynced_bytes::check(self.at, replica.consensus().log());
     }
 }
 
@@ -158,19 +177,16 @@ impl World {
         let is_late = self.recording_rng.one_in(2) && self.begins_with_a_snapshot(at);
         let base = if is_late { self.beginning_at(at) } else { recording.base };
         let mut machine = || -> Box<dyn StateMachine> { Box::new(Store::new()) };
-        let mut again = Vec::new();
-        let mut listen = |_: Time, reported: ReplayStep<'_>| {
-            if let ReplayStep::Action(action) = reported {
-                again.push(action.clone());
-            }
-        };
-        let summary = match replay(&recording.bytes, Some(base), PROGRAM, &mut machine, &mut listen) {
-            Ok(summary) => summary,
-            // The log begins too late for every file of the recording.
-            Err(ReplayError::Resume(ResumeError::TooOld { .. })) if is_late => return,
-            Err(error) => panic!("Replay: of n{}, {error}", at + 1),
-        };
+        let mut replayed = ReplayedServer { at, actions: Vec::new() };
+        let summary =
+            match replay_observed(&recording.bytes, Some(base), PROGRAM, &mut machine, &mut replayed) {
+                Ok(summary) => summary,
+                // The log begins too late for every file of the recording.
+                Err(ReplayError::Resume(ResumeError::TooOld { .. })) if is_late => return,
+                Err(error) => panic!("Replay: of n{}, {error}", at + 1),
+            };
         assert!(is_late || summary.passed_over == 0, "Replay: n{}'s log is as it was", at + 1);
+        let again = replayed.actions;
         let recorded = &recording.actions[recording.files[summary.passed_over]..];
         let other = recorded.iter().zip(&again).find(|(then, now)| then != now && !forgets(then, now));
         assert_eq!(other, None, "Replay: n{} does something else", at + 1);
