@@ -1,5 +1,6 @@
 use std::fs;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -17,7 +18,7 @@ use raft_core::types::{Incarnation, Level, LogIndex, NodeId, Time};
 
 use super::buffer::{EventBatch, EventBuffer, PieceBytes, PieceStart};
 use super::ring::{MAX_PIECES, Piece, PieceRing, RecordingSelector, read_pieces};
-use super::{Recorder, RecordingStore};
+use super::{CHECKPOINT_RETRY_DELAY, Recorder, RecordingStore};
 
 fn start(base: u64) -> PieceStart {
     PieceStart { base: LogIndex(base), after_gap: false }
@@ -30,7 +31,7 @@ fn part(start: Option<PieceStart>, bytes: &[u8]) -> PieceBytes<'_> {
 fn content(piece: Piece) -> (u64, Vec<u8>) {
     let Piece { base, mut content } = piece;
     let mut bytes = Vec::new();
-    while let Some(some) = content.next(3).unwrap() {
+    while let Some(some) = content.next(if bytes.len() < 100 { 3 } else { 1 << 20 }).unwrap() {
         bytes.extend(some);
     }
     (base.0, bytes)
@@ -254,14 +255,18 @@ impl Recorded {
         }
         self.step(Event::Tick);
         if let Some(bytes) = value_bytes {
-            let value = Value::Bytes(vec![7; bytes].into());
-            let data = kv::Command::Set { key: Key::new("k").unwrap(), value }.encode();
-            self.requests += 1;
-            let token = Token(self.requests);
-            let deadline = self.now + Duration::from_secs(5);
-            self.step(Event::Propose { token, deadline, command: Command { session: None, data } });
+            self.propose(bytes);
         }
         self.drain();
+    }
+
+    fn propose(&mut self, value_bytes: usize) {
+        let value = Value::Bytes(vec![7; value_bytes].into());
+        let data = kv::Command::Set { key: Key::new("k").unwrap(), value }.encode();
+        self.requests += 1;
+        let token = Token(self.requests);
+        let deadline = self.now + Duration::from_secs(5);
+        self.step(Event::Propose { token, deadline, command: Command { session: None, data } });
     }
 
     fn entries(&self) -> Vec<Entry> {
@@ -330,6 +335,90 @@ fn a_piece_that_is_full_is_followed_by_another() {
             recorded.again(pieces[first..].to_vec());
         }
     }
+}
+
+/// A replica whose pieces end after one large write, and whose checkpoints may have 8 MiB.
+fn with_short_pieces() -> (Recorded, Arc<RecordingStore>) {
+    let (archive, writer) = RecordingStore::start(PieceRing::in_memory()).unwrap();
+    let recorder = Recorder::new(NodeId::new("n1").unwrap(), 10_000, archive.clone(), writer);
+    (Recorded::new(recorder), archive)
+}
+
+/// Proposes a write in an iteration of its own. It stays pending until the next `turn`. Returns the length
+/// of the recording, which also empties the buffer.
+fn add_pending(recorded: &mut Recorded, archive: &RecordingStore, mib: usize) -> usize {
+    recorded.propose(mib << 20);
+    recorded.drain();
+    read(archive).iter().map(|(_, bytes)| bytes.len()).sum()
+}
+
+/// Completes the pending writes, and waits until the recorder tries another checkpoint.
+fn complete_pending(recorded: &mut Recorded) {
+    (0..10).for_each(|_| recorded.turn(None));
+    std::thread::sleep(CHECKPOINT_RETRY_DELAY);
+    recorded.turn(None);
+}
+
+#[test]
+fn a_piece_is_extended_while_the_next_checkpoint_is_too_long() {
+    let (mut recorded, archive) = with_short_pieces();
+    // A checkpoint has each pending write twice.
+    add_pending(&mut recorded, &archive, 5);
+    assert!(add_pending(&mut recorded, &archive, 3) < 9 << 20, "no checkpoint was added");
+    complete_pending(&mut recorded);
+    assert_eq!(recorded.again(read(&archive)).from, Time::ZERO, "there is no gap");
+
+    // The extension ends with a short checkpoint, and the next piece can be extended in turn.
+    for _ in 0..2 {
+        add_pending(&mut recorded, &archive, 3);
+        complete_pending(&mut recorded);
+    }
+    assert_eq!(read(&archive).len(), 2);
+    add_pending(&mut recorded, &archive, 5);
+    complete_pending(&mut recorded);
+    assert_eq!(recorded.again(read(&archive)).from, Time::ZERO, "there is no gap");
+}
+
+#[test]
+fn a_gap_follows_the_extension_until_a_checkpoint_is_short_enough() {
+    let (mut recorded, archive) = with_short_pieces();
+    add_pending(&mut recorded, &archive, 5);
+    add_pending(&mut recorded, &archive, 5);
+    let before_gap = add_pending(&mut recorded, &archive, 5);
+    assert!(before_gap < 16 << 20, "{before_gap}");
+    std::thread::sleep(CHECKPOINT_RETRY_DELAY);
+    assert_eq!(add_pending(&mut recorded, &archive, 1), before_gap, "earlier events stay during the gap");
+
+    let gap_began = recorded.now;
+    complete_pending(&mut recorded);
+    recorded.turn(Some(10));
+    recorded.turn(None);
+    assert!(recorded.again(read(&archive)).from > gap_began);
+}
+
+#[test]
+fn an_iteration_that_is_too_long_leaves_a_gap() {
+    let (mut recorded, archive) = with_short_pieces();
+    (0..4).for_each(|_| recorded.propose(3 << 20));
+    assert!(add_pending(&mut recorded, &archive, 1) < 10_000, "no part of the iteration is recorded");
+
+    let gap_began = recorded.now;
+    complete_pending(&mut recorded);
+    recorded.turn(Some(10));
+    recorded.turn(None);
+    assert!(recorded.again(read(&archive)).from > gap_began);
+}
+
+#[test]
+fn the_first_checkpoint_may_have_any_length() {
+    let mut recorded = Recorded::new(Recorder::default());
+    recorded.propose(5 << 20);
+    let (archive, writer) = RecordingStore::start(PieceRing::in_memory()).unwrap();
+    recorded.recorder = Recorder::new(NodeId::new("n1").unwrap(), 10_000, archive.clone(), writer);
+    recorded.drain();
+    let began = recorded.now;
+    complete_pending(&mut recorded);
+    assert_eq!(recorded.again(read(&archive)).from, began);
 }
 
 #[test]
