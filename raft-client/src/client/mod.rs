@@ -84,6 +84,8 @@ pub use proxy::ProxyRequest;
 pub use reports::{
     Explanation, Health, Member, Object, ObjectReadiness, Peer, Readiness, Reason, StateMachine, Status,
 };
+#[doc(hidden)]
+pub use retry_state::with_jitter;
 pub use tokens::{CreatedToken, KnownToken, NewToken, RevokedToken, Tokens};
 #[doc(hidden)]
 pub use verdict::Observations;

@@ -280,7 +280,8 @@ impl Backoff {
 }
 
 /// Returns a random duration between half of `max` and `max`.
-pub(super) fn with_jitter(max: Duration) -> Duration {
+#[must_use]
+pub fn with_jitter(max: Duration) -> Duration {
     // Without random numbers, all clients pause for the same time. That is slower, but not wrong.
     let share = getrandom::u32().unwrap_or(u32::MAX) % 1000;
     max / 2 + max * share / 2000

@@ -9,7 +9,7 @@ use raft_core::kv::{Page, Transaction, TransactionResult};
 
 use super::watch::ResumingWatcher;
 use super::{LocalClient, Options, document, parse_key, yield_on_failure};
-use crate::failure::Failure;
+use crate::failure::{Failure, FailureCode};
 use crate::node::{Node, ReadOptions, WriteOptions};
 use crate::store::backend::{Backend, PageRequest, Response};
 use crate::store::{
@@ -80,14 +80,15 @@ impl Backend for LocalClient {
         respond(Box::pin(self.write(options, move |write| self.node().create_lease(lease, ttl, write))))
     }
 
-    // Renewals are idempotent, so they need no session, like reads.
+    // Renewals are idempotent, so they need no session.
     fn renew_lease(&self, lease: LeaseId, options: Options) -> Response<'_, Duration> {
-        let write = |read: ReadOptions| WriteOptions { session: None, timeout: read.timeout };
-        respond(Box::pin(self.read(options, move |read| self.node().renew_lease(lease, write(read)))))
+        let attempt = move |write| self.node().renew_lease(lease, write);
+        respond(Box::pin(self.write_unnumbered(options, FailureCode::Timeout, attempt)))
     }
 
     fn renew_leases(&self, leases: Vec<LeaseId>, options: Options) -> Response<'_, Vec<LeaseId>> {
-        respond(Box::pin(self.read(options, move |read| self.node().keep_leases(leases, read.timeout))))
+        let attempt = move |write: WriteOptions| self.node().keep_leases(leases.clone(), write.timeout);
+        respond(Box::pin(self.write_unnumbered(options, FailureCode::Timeout, attempt)))
     }
 
     fn revoke_lease(&self, lease: LeaseId, options: Options) -> Response<'_, u64> {

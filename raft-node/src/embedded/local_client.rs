@@ -11,13 +11,17 @@ use crate::api::error::RequestError;
 use crate::failure::{Failure, FailureCode};
 use crate::node::numbered_writes::{NumberedWrite, NumberedWriteError};
 use crate::node::{
-    Consistency, Key, ListRequest, Node, ReadOptions, WatchRequest, Watcher, WriteOptions, within,
+    Consistency, Key, ListRequest, Node, ReadOptions, WatchRequest, Watcher, WriteOptions, sleep, within,
 };
 use crate::server::endpoints::in_process::InProcessRequest;
+use raft_client::client::with_jitter;
 use raft_client::store::backend::Options;
 
 /// How much longer than its deadline a call waits for the node's own response.
 const DEADLINE_GRACE: Duration = Duration::from_secs(1);
+/// The pause before the first retry of a write that was rejected as overloaded. It doubles with each retry.
+const FIRST_BACKOFF: Duration = Duration::from_millis(10);
+const MAX_BACKOFF: Duration = Duration::from_millis(250);
 /// The number of keys in a page of a listing.
 const KEYS_PER_PAGE: u32 = 10_000;
 
@@ -87,11 +91,12 @@ impl LocalClient {
                 local.answer(node, Consistency::default(), write.timeout, write.session)
             };
             self.write(options, attempt).await?
+        } else if is_read {
+            self.read(options, |read| local.answer(node, read.consistency, read.timeout, None)).await?
         } else {
-            let late = if is_read { FailureCode::Timeout } else { FailureCode::OutcomeUnknown };
-            let deadline = self.deadline(options)?;
-            let read = read_options(options, deadline);
-            with_deadline(deadline, late, local.answer(node, read.consistency, read.timeout, None)).await??
+            let consistency = options.consistency.unwrap_or_default();
+            let attempt = |write: WriteOptions| local.answer(node, consistency, write.timeout, None);
+            self.write_unnumbered(options, FailureCode::OutcomeUnknown, attempt).await?
         };
         String::from_utf8(result).map_err(|error| Failure::new(FailureCode::Failed, error.to_string()))
     }
@@ -124,15 +129,40 @@ impl LocalClient {
             work.map(|done| done.unwrap_or(Err(RequestError::Unknown)))
         };
         let sessions = self.node.local_sessions();
-        let write = NumberedWrite { node: &self.node, sessions, deadline, grace: DEADLINE_GRACE };
-        write.send(attempt).await.map_err(|error| match error {
+        let send = || {
+            let write = NumberedWrite { node: &self.node, sessions, deadline, grace: DEADLINE_GRACE };
+            write.send(&attempt).map_err(|error| self.failure_of(error))
+        };
+        retry_overloaded(deadline, send).await
+    }
+
+    /// Sends a write that needs no sequence number. It fails with `late` if the node does not respond.
+    pub(super) async fn write_unnumbered<T, F>(
+        &self,
+        options: Options,
+        late: FailureCode,
+        attempt: impl Fn(WriteOptions) -> F,
+    ) -> Result<T, Failure>
+    where
+        F: Future<Output = Result<T, RequestError>>,
+    {
+        let deadline = self.deadline(options)?;
+        let send = || async {
+            let write = WriteOptions { session: None, timeout: Some(remaining(deadline)) };
+            Ok(with_deadline(deadline, late, attempt(write)).await??)
+        };
+        retry_overloaded(deadline, send).await
+    }
+
+    fn failure_of(&self, error: NumberedWriteError) -> Failure {
+        match error {
             NumberedWriteError::NotSent => Failure::new(FailureCode::Timeout, error.to_string()),
             NumberedWriteError::System(error) => error.into(),
             NumberedWriteError::Request(error) => {
                 let suffix = self.node.error_suffix(error.classify().reason);
                 Failure { message: format!("{error}{suffix}"), ..error.into() }
             }
-        })
+        }
     }
 
     /// Waits for one of the node's reports.
@@ -158,6 +188,26 @@ async fn with_deadline<T>(
 ) -> Result<T, Failure> {
     let done = within(remaining(deadline + DEADLINE_GRACE), work).await;
     done.ok_or_else(|| Failure::new(late, "the node did not answer in time"))
+}
+
+/// Retries a write while this node or the leader rejects it as overloaded. Such an attempt has no effect.
+async fn retry_overloaded<T, F>(deadline: Instant, send: impl Fn() -> F) -> Result<T, Failure>
+where
+    F: Future<Output = Result<T, Failure>>,
+{
+    let mut backoff = FIRST_BACKOFF;
+    loop {
+        let failure = match send().await {
+            Err(failure) if failure.code == FailureCode::Overloaded => failure,
+            done => return done,
+        };
+        // An attempt just before the deadline would end with an unknown outcome.
+        if remaining(deadline) < 2 * backoff {
+            return Err(failure);
+        }
+        Box::pin(sleep(with_jitter(backoff))).await;
+        backoff = MAX_BACKOFF.min(2 * backoff);
+    }
 }
 
 /// A stopped node or a halted object fails a call without waiting. A loop that retries it would then never
