@@ -1,0 +1,172 @@
+"""The states of a node: how to enter each, and what the node serves and refuses in it."""
+
+import contextlib
+import enum
+import os
+import threading
+from collections.abc import Callable
+from dataclasses import dataclass, field
+
+from raft_harness.state_table.nodes import REPORTED_ERRORS, retry
+from raft_harness.state_table.objects import MISSED, TRIGGER
+from raft_harness.waiting import TIMEOUT, eventually
+
+
+class Service(enum.Flag):
+    """What an operation needs of its node."""
+
+    STATUS = enum.auto()
+    READINESS = enum.auto()
+    WRITES = enum.auto()  # Of the store, as are the next two.
+    READS = enum.auto()
+    STALE_READS = enum.auto()
+    NOTES = enum.auto()
+    ROWS = enum.auto()
+    ADMINISTRATION = enum.auto()
+
+
+STATUS, READINESS, WRITES, READS, STALE_READS, NOTES, ROWS, ADMINISTRATION = Service
+NOTHING = Service(0)
+EVERYTHING = ~NOTHING
+STORE = WRITES | READS | STALE_READS
+
+
+@dataclass(frozen=True)
+class State:
+    enter: Callable
+    """Gets the cluster, and returns once its `node` is in the state."""
+    serves: Service
+    """An operation that needs only these must succeed. Any other may fail."""
+    refuses: Service = NOTHING
+    """An operation that needs one of these must fail."""
+    others_write: tuple[str, ...] = ("notes", "rows", "store")
+    """What the other members must still be able to write."""
+    is_behind: bool = False
+    """Whether a Python call may return before the node has applied it, after the documented 5 seconds."""
+    needs_restart: bool = False
+    """Whether the node must be restarted to leave the state."""
+    blocks_http_in: tuple[str, ...] = ()
+    """A known limitation: in these languages, the node responds to no HTTP request until the state ends."""
+    in_c: bool = True
+    """Whether a C program can meet the state."""
+    settings: dict = field(default_factory=dict)
+    """Those of all three nodes."""
+
+
+def wait_until_held(cluster):
+    eventually(cluster.node.is_held, f"{cluster.node} is held")
+
+
+def restart_with(flag):
+    def enter(cluster):
+        cluster.node.restart(flag)
+        wait_until_held(cluster)
+
+    return enter
+
+
+def trigger_with(*flags):
+    def enter(cluster):
+        cluster.node.set_flags(*flags)
+        cluster.add("notes", TRIGGER)
+        wait_until_held(cluster)
+
+    return enter
+
+
+def apply_at_node(cluster, on, tag):
+    cluster.add(on, tag)
+    retry(lambda: cluster.node.tags(on), f"{cluster.node} has applied the command")
+
+
+def replay(cluster):
+    apply_at_node(cluster, "notes", TRIGGER)
+    cluster.node.restart("hold-apply")
+    wait_until_held(cluster)
+
+
+def install_snapshot(cluster):
+    def set_large_value():
+        headers = {"Content-Type": "application/octet-stream"}
+        cluster.other.request("PUT", "/api/raw/large", os.urandom(1 << 20), headers)
+
+    cluster.node.stop()
+    cluster.add("notes", MISSED)
+    # The others keep two snapshots, and `history_mib` of log before those.
+    for _ in range(3):
+        for _ in range(5):
+            retry(set_large_value, "the log grows")
+        cluster.snapshot()
+    cluster.node.set_flags("hold-install")
+    cluster.node.start()
+    wait_until_held(cluster)
+
+
+def lose_quorum(cluster):
+    for node in cluster.others(cluster.node):
+        node.stop()
+
+
+def begin_stop(cluster):
+    def stop():
+        with contextlib.suppress(*REPORTED_ERRORS):
+            cluster.node.request_stop(TIMEOUT)
+
+    # With over 4 MiB on disk, no snapshot follows a pause in the commands, so only the stop is held.
+    cluster.add("rows", "large", 5 << 20)
+    cluster.snapshot()
+    # A stop saves only what has changed: it is held in the rows in C, and in the notes in Python.
+    for on in ("rows", "notes"):
+        apply_at_node(cluster, on, "unsaved")
+    cluster.node.set_flags("hold-save")
+    threading.Thread(target=stop, daemon=True).start()
+    wait_until_held(cluster)
+
+
+def migrate(cluster):
+    for node in cluster:
+        node.stop()
+    cluster.version = 2
+    for node in cluster:
+        node.set_flags("hold-migrate")
+        node.start()
+    # Only the leader runs the migration of a Database.
+    cluster.node = eventually(lambda: next((it for it in cluster if it.is_held()), None), "a node migrates")
+
+
+def fill_disk(cluster):
+    cluster.node.restart("limit-disk")
+    cluster.add("rows", "large", 1 << 20)
+    eventually(lambda: "disk_full" in str(cluster.node.status()), f"{cluster.node} waits for space")
+
+
+WITHOUT_SNAPSHOTS = {"snapshot_mib": 0}
+
+STATES = {
+    "healthy": State(lambda _: None, serves=EVERYTHING),
+    "restoring": State(restart_with("hold-restore"), serves=STATUS | WRITES, refuses=READINESS | READS),
+    "opening": State(restart_with("hold-open"), serves=STATUS | WRITES, refuses=READINESS | READS),
+    "replaying": State(
+        replay,
+        serves=STATUS | STORE | ROWS,
+        refuses=READINESS,
+        is_behind=True,
+        settings=WITHOUT_SNAPSHOTS,
+    ),
+    # The event loop waits for the restore.
+    "installing": State(install_snapshot, serves=NOTHING, refuses=READS, blocks_http_in=("python", "c")),
+    "blocked": State(trigger_with("hold-apply"), serves=STATUS | STORE | ROWS, is_behind=True),
+    "halted": State(trigger_with("fail-apply", "fail-restore"), serves=STATUS | STORE | ROWS),
+    "healing": State(trigger_with("fail-apply", "hold-restore"), serves=STATUS | STORE | ROWS),
+    "no_quorum": State(
+        lose_quorum, serves=STATUS | STALE_READS, refuses=READINESS | WRITES | READS, others_write=()
+    ),
+    # In C, it is held in the last save of a state on disk, for which the event loop waits with an open port.
+    "stopping": State(
+        begin_stop, serves=NOTHING, refuses=READINESS | WRITES, needs_restart=True, blocks_http_in=("c",)
+    ),
+    "migrating": State(migrate, serves=STATUS | STORE | NOTES, others_write=("notes", "store")),
+    "disk_full": State(
+        fill_disk, serves=STATUS | STORE | NOTES, is_behind=True, needs_restart=True, in_c=False
+    ),
+}

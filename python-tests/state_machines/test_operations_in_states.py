@@ -1,0 +1,221 @@
+"""Every operation of Python, C and HTTP keeps its promises in every state of a node.
+
+The two tables are `states.py` and `operations.py` in raft_harness/state_table. The promises are:
+
+- An operation ends. On an idle host, it ends within its timeout.
+- It succeeds if the state serves what it needs, and fails if the state refuses that.
+- A read has every acknowledged write, and a stale read has what the node had applied before the state began.
+- After a successful write, the next read at that node has it.
+- A successful write is applied once. A failed one is not applied, unless its error says that it may be.
+- The other members keep serving, and all replicas are equal once the state has ended.
+"""
+
+import itertools
+import threading
+import time
+from dataclasses import dataclass, replace
+
+import pytest
+from raft_harness import TIMEOUT, eventually
+from raft_harness.state_table.nodes import (
+    REPORTED_ERRORS,
+    REQUEST_TIMEOUT,
+    CNode,
+    HeldCluster,
+    PythonNode,
+    WorkersNode,
+    retry,
+)
+from raft_harness.state_table.operations import ADMINISTRATIVE, REQUESTS, SHORT_TIMEOUT, STOP
+from raft_harness.state_table.states import NOTHING, STATES
+
+NODE_CLASSES = {"python": PythonNode, "workers": WorkersNode, "c": CNode}
+TARGETS = ("notes", "rows", "store")
+# Tags that are written before the state begins, during it, and after it.
+BEFORE, DURING, AFTER = "before", "during", "after"
+# By how many seconds an operation may exceed its timeouts.
+SLACK = 3
+
+
+@dataclass
+class Write:
+    target: str
+    tag: str
+    allowed_counts: tuple[int, ...]
+
+
+class Checker:
+    """Runs operations at a node in a state, and collects the promises that they break."""
+
+    def __init__(self, cluster, state, timed):
+        self.cluster = cluster
+        self.state = state
+        self.timed = timed
+        self.writes = []
+        self.broken = []
+
+    def run_together(self, operations, timeout):
+        self.wait_for(self.start(operations, timeout))
+
+    def start(self, operations, timeout):
+        """Runs each operation on a thread, which cannot keep the process alive if it hangs."""
+        threads = [
+            threading.Thread(target=self._check, args=(name, operation, timeout), name=name, daemon=True)
+            for name, operation in operations.items()
+        ]
+        for thread in threads:
+            thread.start()
+        return threads
+
+    def wait_for(self, threads):
+        deadline = time.monotonic() + 2 * TIMEOUT
+        for thread in threads:
+            thread.join(max(deadline - time.monotonic(), 0))
+        self.broken += [f"{thread.name}: it does not end" for thread in threads if thread.is_alive()]
+
+    def _check(self, name, operation, timeout):
+        # A busy host can make any request time out, so one that must succeed gets further attempts.
+        must_succeed = operation.needs in self.state.serves
+        deadline = time.monotonic() + TIMEOUT
+        try:
+            for number in itertools.count():
+                error = self._attempt(operation, f"{name}-{number}", timeout)
+                print(f"{name}: {error.code if error else 'ok'}\n", end="")  # One write for all threads.
+                if error is None or not must_succeed:
+                    return
+                assert time.monotonic() < deadline, f"it keeps failing: {error!r}"
+                time.sleep(0.1)
+        except Exception as violation:
+            self.broken.append(f"{name}: {type(violation).__name__}: {violation}".splitlines()[0])
+
+    def _attempt(self, operation, tag, timeout):
+        """Runs an operation once, and returns its error, or None."""
+        began = time.monotonic()
+        error = None
+        try:
+            result = operation.run(self.cluster.node, tag)
+        except REPORTED_ERRORS as reported:
+            error = reported
+        took = time.monotonic() - began
+        if operation.writes:
+            counts = (1,) if error is None else (0, 1) if error.maybe_happened else (0,)
+            self.writes.append(Write(operation.writes, tag, counts))
+        if self.timed:
+            assert took < operation.requests * timeout + SLACK, f"it took {took:.1f} s"
+        if error is None:
+            self._check_success(operation, tag, result)
+        return error
+
+    def _check_success(self, operation, tag, result):
+        assert not operation.needs & self.state.refuses, "it succeeded, although the state refuses it"
+        if operation.reads:
+            assert BEFORE in result, f"it read {result}"
+            if not operation.is_stale and operation.reads in self.state.others_write:
+                assert DURING in result, f"it read {result}"
+        if operation.then_read:
+            try:
+                seen = operation.then_read(self.cluster.node)
+            except REPORTED_ERRORS:
+                return
+            assert BEFORE in seen, f"it succeeded, and the next read has only {seen}"
+            may_lag = operation.is_read_local and self.state.is_behind
+            assert tag in seen or may_lag, f"it succeeded, and the next read has only {seen}"
+
+    def check_writes(self, contents):
+        for write in self.writes:
+            count = contents[write.target].count(write.tag)
+            if count not in write.allowed_counts:
+                self.broken.append(f"{write.tag}: applied {count} times, instead of {write.allowed_counts}")
+
+
+def cells(kinds, quick=None):
+    """The parameters for each kind of node in each state that it can meet. All but one are `full`."""
+    return [
+        pytest.param(kind, name, marks=[] if (kind, name) == quick else [pytest.mark.full])
+        for kind in kinds
+        for name, state in STATES.items()
+        if state.in_c or kind != "c"
+    ]
+
+
+@pytest.fixture
+def checker(make_cluster, kind, state_name, timed):
+    """A checker whose node is a follower with a snapshot, and has then entered the state."""
+    state = STATES[state_name]
+    if kind == "workers":  # Its reads are queries, and other members can serve what this one refuses.
+        state = replace(state, refuses=NOTHING, is_behind=False)
+    cluster = make_cluster(kind=HeldCluster, node_class=NODE_CLASSES[kind], settings=state.settings).start()
+    leader = {"node_id": cluster.other.node_id}
+    retry(lambda: cluster.other.request("POST", "/api/transfer", leader), f"{cluster.other} leads")
+    cluster.write(BEFORE, TARGETS)
+    cluster.snapshot()
+    state.enter(cluster)
+    cluster.write(DURING, state.others_write)
+    return Checker(cluster, state, timed)
+
+
+def operations_of(interfaces, table):
+    return {f"{it}.{name}": operation for it in interfaces for name, operation in table[it].items()}
+
+
+def run_operations(checker, interfaces):
+    checker.run_together(operations_of(interfaces, REQUESTS), REQUEST_TIMEOUT)
+    checker.run_together(operations_of(interfaces, ADMINISTRATIVE), SHORT_TIMEOUT)
+
+
+def run_operations_while_http_is_blocked(checker, interfaces):
+    """No HTTP request gets a response during the state. Each must keep the other promises after it."""
+    operations = operations_of(["http"], REQUESTS) | operations_of(["http"], ADMINISTRATIVE)
+    blocked = checker.start(operations, REQUEST_TIMEOUT)
+    run_operations(checker, [it for it in interfaces if it != "http"])
+    ended = [thread.name for thread in blocked if not thread.is_alive()]
+    assert not ended, "the limitation no longer applies: correct `blocks_http_in` of the state"
+    checker.state = replace(checker.state, refuses=NOTHING)
+    checker.timed = False
+    checker.cluster.release()
+    checker.wait_for(blocked)
+
+
+def equal_contents(cluster, target):
+    """Waits until all replicas have the last write, and returns what they hold."""
+
+    def replicas():
+        found = [
+            retry(lambda it=node: it.tags(target, "stale"), f"{node} reads {target}") for node in cluster
+        ]
+        assert all(AFTER in it and it == found[0] for it in found), found
+        return found
+
+    return eventually(replicas, f"the replicas of {target} are equal", interval=0.1)[0]
+
+
+def end_state_and_check(checker, restart):
+    cluster = checker.cluster
+    cluster.release()
+    if restart:
+        cluster.node.restart()
+    for node in cluster:
+        if not node.running:
+            node.start()
+    cluster.write(AFTER, TARGETS)
+    checker.check_writes({target: equal_contents(cluster, target) for target in TARGETS})
+    if checker.broken:
+        pytest.fail("\n".join(checker.broken))
+
+
+@pytest.mark.deadline(400)
+@pytest.mark.parametrize(("kind", "state_name"), cells(NODE_CLASSES, quick=("python", "restoring")))
+def test_operations_keep_their_promises(checker, kind):
+    interfaces = checker.cluster.node.interfaces
+    if kind in checker.state.blocks_http_in:
+        run_operations_while_http_is_blocked(checker, interfaces)
+    else:
+        run_operations(checker, interfaces)
+    end_state_and_check(checker, restart=checker.state.needs_restart)
+
+
+@pytest.mark.deadline(400)
+@pytest.mark.parametrize(("kind", "state_name"), cells(["python", "c"]))
+def test_a_stop_ends_and_the_node_starts_again(checker):
+    checker.run_together({"stop": STOP}, SHORT_TIMEOUT)
+    end_state_and_check(checker, restart=True)
