@@ -128,8 +128,10 @@ class BlockingIo:
 
     async def send(self, request: Request[T], max_timeout: float = math.inf) -> T:
         """Sends a request."""
-        limit = min(max_timeout, self.backend.timeout)
-        return self._store._send(request, limit, "linearizable", self._check)
+        return self._send(request, min(max_timeout, self.backend.timeout))
+
+    def _send(self, request: Request[T], timeout: float) -> T:
+        return self._store._send(request, timeout, "linearizable", self._check)
 
     async def take(self, request: Request[T], _undo: Undo, max_timeout: float = math.inf, /) -> T:
         """Sends a request. If a signal handler raises an exception meanwhile, the outcome is unknown."""
@@ -187,18 +189,15 @@ class YieldingIo(BlockingIo):
     """Lets other greenlets run during a request. A caller that they interrupt never gets the response, so
     this must not serve `Queue.get`, whose response is the only copy of an item."""
 
-    async def send(self, request: Request[T], max_timeout: float = math.inf) -> T:
-        """Sends a request."""
-        arguments = request.method, request.path, request.body, "linearizable"
-        return request.read(self._call("request", arguments, max_timeout))
+    def _send(self, request: Request[T], timeout: float) -> T:
+        arguments = request.method, request.path, request.body, "linearizable", timeout
+        response = call_yielding(self._store._calls(), "request", *arguments, is_wanted=self._check)
+        return request.read(response)
 
     async def call(self, name: str, argument: object, max_timeout: float) -> Any:
         """Calls a native method."""
-        return self._call(name, (argument,), max_timeout)
-
-    def _call(self, name: str, arguments: tuple[object, ...], max_timeout: float) -> Any:
         limit = min(max_timeout, self.backend.timeout)
-        return call_yielding(self._store._calls(), name, *arguments, limit, is_wanted=self._check)
+        return call_yielding(self._store._calls(), name, argument, limit, is_wanted=self._check)
 
 
 class _UncancellableTask(asyncio.Task):  # type: ignore[type-arg]
