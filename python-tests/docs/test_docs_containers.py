@@ -217,6 +217,7 @@ def test_three_servers_keep_running_through_deployments_and_any_one_can_be_down(
     for server in SERVERS:
         with broken(project, server):
             deploy(project)
+            project.shell("docker compose up --detach")  # Unlike a deployment, this starts the server.
     # The application's first endpoint accepts connections, but does not respond.
     project.containers["raft"].send(signal.SIGSTOP)
     deploy(project)
