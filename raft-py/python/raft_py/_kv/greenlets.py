@@ -14,13 +14,12 @@ import sys
 from collections.abc import Callable
 from functools import partial
 from importlib import import_module
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from raft_py import _interpreter_exit, _native, _threads
 from raft_py._errors import CallInterruptedError, ForkedError, NotRunningError
 from raft_py._platform import now
 
-T = TypeVar("T")
 _IsWanted = Callable[[], bool]
 # Seconds between a waiting call's checks that it is still wanted, and that its node or client is still open.
 _CHECK_INTERVAL = 0.25
@@ -210,11 +209,6 @@ def call_yielding(
     if (inbox := _inbox()) is None:
         return getattr(native, name)(*arguments, is_wanted)
     return inbox.call(native, name, arguments, is_wanted, math.inf)
-
-
-def yielding(call: Callable[[], T]) -> T:
-    """Makes a call that yields by itself."""
-    return call()
 
 
 def begin_watch(
