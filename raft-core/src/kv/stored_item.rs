@@ -23,6 +23,9 @@ use super::value::{Item, Key, Value};
 use crate::types::LogIndex;
 use crate::{encoding, hash};
 
+/// The most bytes that an item's revision, creation, version and lease take in a snapshot.
+const MAX_NUMBERS_BYTES: usize = 41;
+
 /// A decoded [`super::Command`] that borrows its content.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 pub(super) enum CommandRef<'a> {
@@ -198,6 +201,8 @@ impl StoredItem {
     /// Appends the item's encoding in a snapshot. `is_full` chooses the one of
     /// [`crate::types::Level::TRANSACTIONS`].
     pub(super) fn encode(&self, mut out: Vec<u8>, is_full: bool) -> Vec<u8> {
+        // Otherwise a large value would fill `out` exactly, and be copied again to append the numbers.
+        out.reserve(self.command.len() + MAX_NUMBERS_BYTES);
         out.extend_from_slice(&self.command[SET_HEAD.len()..]);
         out = encoding::append(&self.revision, out);
         if is_full { encoding::append(&(self.created, self.version, self.lease), out) } else { out }
