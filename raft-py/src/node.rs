@@ -116,6 +116,11 @@ impl Node {
         Ok(base.add_subclass(Node { node: Some(node), background }))
     }
 
+    /// Whether the node holds all reads, because it is applying its snapshot and log after a restart.
+    fn is_starting(&self) -> bool {
+        self.node().inner().is_starting()
+    }
+
     /// Revokes the leases held through the node, and stops it.
     #[pyo3(signature = (timeout=None))]
     fn stop(&self, py: Python<'_>, timeout: Option<f64>) -> PyResult<()> {

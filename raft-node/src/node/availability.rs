@@ -97,6 +97,13 @@ impl Node {
         state.filter(|_| !self.is_terminated())
     }
 
+    /// Whether this node holds all reads, because it is applying its snapshot and log after a restart.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_starting(&self) -> bool {
+        self.unavailable() == Some(Unavailable::Starting)
+    }
+
     /// Whether this node is still receiving or applying the data that it has missed, so that requests wait.
     pub(crate) fn is_catching_up(&self) -> bool {
         self.shared.is_catching_up.load(Ordering::Relaxed)
