@@ -10,8 +10,9 @@ from raft_harness import TIMEOUT, eventually
 from raft_harness.object_cluster import ObjectCluster
 from raft_harness.order_cluster import OrderCluster, lock_database
 from raft_harness.order_program import Ledger
+from raft_harness.ports import free_ports
 from raft_harness.python_binding import make_leader
-from raft_py import DiskFullError, RaftClient, latest, replicated
+from raft_py import DiskFullError, RaftClient, RaftNode, latest, replicated
 from raft_py.database import Database
 
 
@@ -171,10 +172,10 @@ class Blobs(Database):
         return [size for (size,) in self.db.execute("SELECT length(blob) FROM blobs")]
 
 
-def start_with_limits(cluster, max_pages):
+def start_with_limits(cluster, max_pages, kind=Blobs):
     """At its limit, SQLite reports a full disk while the command runs, as for one above its page cache."""
     for n, pages in enumerate(max_pages):
-        cluster.deploy(n, blobs=lambda pages=pages: Blobs(pages))
+        cluster.deploy(n, blobs=lambda pages=pages: kind(pages))
     for n in range(3):
         eventually(lambda n=n: cluster.nodes[n].status()["readiness"]["complete"], "it has started")
     make_leader(cluster.nodes[0], "n0")
@@ -200,3 +201,46 @@ def test_a_command_that_fits_on_no_disk_is_rejected_after_few_elections(cluster)
     assert cluster.nodes[0].status()["term"] <= term + 7
     blobs.add(1)
     assert latest(blobs).sizes() == [1]
+
+
+class SlowBlobs(Blobs):
+    attempts = 0
+
+    @replicated
+    def add_slowly(self, size):
+        self._work_and_add(size)
+
+    def _work_and_add(self, size):
+        SlowBlobs.attempts += 1
+        time.sleep(2)
+        self.add(size)
+
+
+class MigratedBlobs(SlowBlobs):
+    version = 2
+
+    def run_version(self, _version):
+        self._work_and_add(500_000)
+
+
+@pytest.mark.full
+def test_a_slow_command_that_does_not_fit_runs_once(cluster):
+    SlowBlobs.attempts = 0
+    blobs = start_with_limits(cluster, [20] * 3, SlowBlobs)[0]
+    with pytest.raises(DiskFullError):
+        blobs.add_slowly(500_000)
+    blobs.add(1)
+    assert latest(blobs).sizes() == [1]
+    assert SlowBlobs.attempts == 1
+
+
+@pytest.mark.full
+def test_a_slow_migration_that_does_not_fit_runs_once(tmp_path):
+    SlowBlobs.attempts = 0
+    blobs = MigratedBlobs(20)
+    (port,) = free_ports(1)
+    with RaftNode("a", port, single=True, data_dir=tmp_path, shared={"b": blobs}, request_timeout=TIMEOUT):
+        eventually(lambda: SlowBlobs.attempts, "the migration has begun")
+        blobs.add(1)
+        assert blobs.sizes() == [1]
+    assert SlowBlobs.attempts == 1
