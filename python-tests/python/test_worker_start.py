@@ -1,8 +1,12 @@
 """Workers whose node cannot start raise its error, and do not take each other for the node's host."""
 
+import os
+import signal
 import subprocess
 import sys
+import threading
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
@@ -10,10 +14,11 @@ from typing import Any
 import pytest
 from raft_harness import TIMEOUT, Process, eventually
 from raft_harness.cli import raft_server
+from raft_harness.held_counter import HeldCounter
 from raft_harness.ports import free_ports
 from raft_harness.python_binding import environment
 from raft_harness.web_servers import kill_group
-from raft_py import DataDirectoryError, FailedError, RaftNode
+from raft_py import DataDirectoryError, FailedError, NotRunningError, RaftNode
 from raft_py._node import shared_node
 from raft_py.batteries import ReplCounter
 
@@ -84,6 +89,53 @@ def test_a_worker_raises_if_only_the_snapshot_has_the_missing_object(settings: d
     coupons = ReplCounter()
     with RaftNode(**settings, shared={"visits": ReplCounter(), "coupons": coupons}, workers=True):
         assert coupons.inc() == 2
+
+
+@pytest.mark.full
+def test_a_worker_raises_if_the_missing_object_follows_a_long_log(settings, monkeypatch) -> None:
+    """A start keeps only the last 16 MiB of commands in memory, and replays the log before the snapshot."""
+    monkeypatch.setattr(shared_node, "_RESTORE_SECONDS", TIMEOUT)  # The host may be busy.
+
+    def release(*names):
+        shared = {name: ReplCounter() for name in names}
+        return RaftNode(**settings, shared=shared, workers=True), shared
+
+    node, shared = release("visits")
+    with node:
+        shared["visits"].inc()
+        for page in range(72):
+            node.set(f"page/{page % 24}", os.urandom(256 << 10))
+    node, shared = release("visits", "coupons")
+    with node:
+        shared["coupons"].inc()
+    node, _ = release("visits")
+    with pytest.raises(FailedError, match="coupons"):
+        node.start()
+
+
+@pytest.mark.parametrize("caller", ["thread", pytest.param("signal", marks=pytest.mark.full)])
+def test_a_stop_ends_a_start_that_waits_for_the_restore(settings, monkeypatch, cleanup, caller) -> None:
+    monkeypatch.setattr(shared_node, "_RESTORE_SECONDS", TIMEOUT)
+    with RaftNode(**settings, shared={"held": (held := HeldCounter())}) as node:
+        held.add()
+        node.snapshot()
+    node = RaftNode(**settings, shared={"held": HeldCounter()}, workers=True)
+    cleanup.callback(signal.signal, signal.SIGUSR1, signal.signal(signal.SIGUSR1, lambda *_: node.stop()))
+
+    def stop():
+        HeldCounter.is_restoring.wait(TIMEOUT)
+        eventually(lambda: node.is_hosting, "the start waits")
+        if caller == "signal":
+            signal.pthread_kill(threading.main_thread().ident, signal.SIGUSR1)
+        else:
+            node.stop()
+
+    with HeldCounter.held(until=lambda: not node._backend.node.is_open), ThreadPoolExecutor() as pool:
+        stopped = pool.submit(stop)
+        with pytest.raises(NotRunningError, match=r"stop\(\) was called during the start"):
+            node.start()
+        stopped.result()
+    assert not node.is_running
 
 
 def test_only_a_start_with_other_code_waits_for_the_restore(settings, monkeypatch) -> None:

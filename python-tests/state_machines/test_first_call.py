@@ -1,0 +1,79 @@
+"""The first call of an object after a start waits until its node has restored its snapshot.
+
+The table of node states checks the results of such calls. These tests interrupt the wait, and count its cost.
+"""
+
+import asyncio
+import gc
+
+import pytest
+from raft_harness import TIMEOUT
+from raft_harness.held_counter import HeldCounter
+from raft_harness.ports import free_ports
+from raft_py import NoLeaderError, NotRunningError, RaftNode, call_async
+from raft_py._node.local_node import LocalNode
+
+pytestmark = pytest.mark.full
+
+
+@pytest.fixture
+def counter():
+    return HeldCounter()
+
+
+@pytest.fixture
+def node(tmp_path, counter):
+    """A stopped node whose snapshot has the count 1."""
+    (port,) = free_ports(1)
+    node = RaftNode("a", port, single=True, data_dir=tmp_path, state_machine=counter, request_timeout=TIMEOUT)
+    with node:
+        counter.add()
+        node.snapshot()
+    yield node
+    node.stop()
+
+
+def test_each_start_makes_one_call_wait(node, counter, monkeypatch):
+    waits = []
+    await_start = LocalNode.await_start
+    monkeypatch.setattr(LocalNode, "await_start", lambda *given: waits.append(1) or await_start(*given))
+    for starts in (1, 2):
+        with node:
+            for _ in range(5):
+                counter.add()
+        assert len(waits) == starts
+
+
+def test_a_timeout_without_a_leader_has_no_effect(node, counter, tmp_path):
+    impatient = HeldCounter()
+    port = int(node.address.rpartition(":")[2])
+    other = RaftNode("a", port, single=True, data_dir=tmp_path, state_machine=impatient, request_timeout=0.2)
+    with HeldCounter.held():
+        other.start(timeout=2)
+        for call in (impatient.add, lambda: asyncio.run(call_async(impatient.add))):
+            with pytest.raises(NoLeaderError, match="still starting") as raised:
+                call()
+            assert not raised.value.maybe_happened
+    other.stop()
+    with node:
+        assert counter.add() == 2
+
+
+def test_a_stop_fails_the_waiting_calls_without_effect(node, counter, caplog):
+    async def call_and_stop():
+        cancelled = asyncio.ensure_future(call_async(counter.add))
+        await asyncio.sleep(0.05)
+        calls = [asyncio.ensure_future(call_async(counter.add)) for _ in range(3)]
+        await asyncio.sleep(0.05)
+        cancelled.cancel()
+        node.stop()
+        return await asyncio.gather(*calls, return_exceptions=True)
+
+    with HeldCounter.held(until=lambda: not node._backend.is_open):
+        node.start(timeout=2)
+        errors = asyncio.run(call_and_stop())
+    assert [(type(it), it.maybe_happened) for it in errors] == [(NotRunningError, False)] * 3
+    gc.collect()
+    assert "never retrieved" not in caplog.text
+    with node:
+        assert counter.add() == 2
