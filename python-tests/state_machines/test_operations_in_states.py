@@ -79,7 +79,7 @@ class Checker:
         deadline = time.monotonic() + TIMEOUT
         try:
             for number in itertools.count():
-                error = self._attempt(operation, f"{name}-{number}", timeout)
+                error = self._attempt(name, operation, f"{name}-{number}", timeout)
                 print(f"{name}: {error.code if error else 'ok'}\n", end="")  # One write for all threads.
                 if error is None or not must_succeed:
                     return
@@ -88,7 +88,7 @@ class Checker:
         except Exception as violation:
             self.broken.append(f"{name}: {type(violation).__name__}: {violation}".splitlines()[0])
 
-    def _attempt(self, operation, tag, timeout):
+    def _attempt(self, name, operation, tag, timeout):
         """Runs an operation once, and returns its error, or None."""
         began = time.monotonic()
         error = None
@@ -101,10 +101,17 @@ class Checker:
             counts = (1,) if error is None else (0, 1) if error.maybe_happened else (0,)
             self.writes.append(Write(operation.writes, tag, counts))
         if self.timed:
-            assert took < operation.requests * timeout + SLACK, f"it took {took:.1f} s"
+            self._check_duration(name, operation, timeout, took)
         if error is None:
             self._check_success(operation, tag, result)
         return error
+
+    def _check_duration(self, name, operation, timeout, took):
+        limit = operation.requests * timeout + SLACK
+        if name in self.state.ignores_timeout_of:
+            assert took > limit, "the limitation no longer applies: correct `ignores_timeout_of` of the state"
+            limit = REQUEST_TIMEOUT + SLACK
+        assert took < limit, f"it took {took:.1f} s"
 
     def _check_success(self, operation, tag, result):
         assert not operation.needs & self.state.refuses, "it succeeded, although the state refuses it"

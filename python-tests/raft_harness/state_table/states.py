@@ -47,6 +47,8 @@ class State:
     """Whether the node must be restarted to leave the state."""
     blocks_http_in: tuple[str, ...] = ()
     """A known limitation: in these languages, the node responds to no HTTP request until the state ends."""
+    ignores_timeout_of: tuple[str, ...] = ()
+    """A known limitation: these operations wait for the node's request timeout, instead of their own."""
     in_c: bool = True
     """Whether a C program can meet the state."""
     settings: dict = field(default_factory=dict)
@@ -140,12 +142,22 @@ def fill_disk(cluster):
     eventually(lambda: "disk_full" in str(cluster.node.status()), f"{cluster.node} waits for space")
 
 
+def starting(flag):
+    # A privileged request waits for the stored tokens before its `timeout_ms` is read.
+    return State(
+        restart_with(flag),
+        serves=STATUS | WRITES,
+        refuses=READINESS | READS,
+        ignores_timeout_of=("http.backup",),
+    )
+
+
 WITHOUT_SNAPSHOTS = {"snapshot_mib": 0}
 
 STATES = {
     "healthy": State(lambda _: None, serves=EVERYTHING),
-    "restoring": State(restart_with("hold-restore"), serves=STATUS | WRITES, refuses=READINESS | READS),
-    "opening": State(restart_with("hold-open"), serves=STATUS | WRITES, refuses=READINESS | READS),
+    "restoring": starting("hold-restore"),
+    "opening": starting("hold-open"),
     "replaying": State(
         replay,
         serves=STATUS | STORE | ROWS,
