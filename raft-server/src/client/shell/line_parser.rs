@@ -189,7 +189,7 @@ mod tests {
         };
         let both = line.options.or(base);
         assert_eq!((both.timeout().as_millis(), both.output()), (7, crate::client::args::OutputFormat::Json));
-        assert!(matches!(parse("--timeout 7 get k"), Err(_) | Ok(ParsedLine::Line(_))));
+        assert!(matches!(parse("--timeout 7 get k"), Ok(ParsedLine::Line(_))));
     }
 
     #[test]
