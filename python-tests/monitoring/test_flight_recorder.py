@@ -2,6 +2,7 @@
 
 import re
 import signal
+import time
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -10,6 +11,7 @@ import pytest
 from raft_harness import LONG_REQUEST_TIMEOUT, Cluster, MakeCluster, Node, Unreachable, eventually
 from raft_harness.cli import CommandResult, client_command, raft_server, run
 from raft_harness.disk_usage import bytes_in
+from raft_harness.large_writes import put_large, start_with_lasting_leader
 from raft_harness.load import Load
 
 STATE_HASH_LINE = re.compile(
@@ -305,3 +307,56 @@ def test_a_failed_node_leaves_its_recording(make_cluster: MakeCluster) -> None:
     told = replay(file).out
     assert "the disk fails: " in told
     assert "the node fails: " in told
+
+
+def leave_pending(leader: Node, count: int) -> None:
+    """Sends large writes to a leader that cannot commit them."""
+    for _ in range(count):
+        assert put_large(leader.http, query="?timeout_ms=100").status in (503, 504)
+
+
+@pytest.mark.full
+def test_many_pending_writes_leave_a_gap_and_one_warning(make_cluster: MakeCluster, tmp_path: Path) -> None:
+    cluster = make_cluster(arguments=["--record-mib=1"], env=LONG_REQUEST_TIMEOUT)
+    leader = start_with_lasting_leader(cluster)
+    for node in cluster.others(leader):
+        node.pause()
+    leave_pending(leader, 12)
+    time.sleep(2.5)  # The recorder tries another checkpoint once a second.
+    assert recorded_bytes(leader) < 32 << 20
+    # On a busy host, a slow disk can cause the gap first.
+    assert "the recording has a gap" in leader.log_text()
+    assert leader.log_text().count("too large to record") <= 1
+    replay(record(leader, tmp_path / "before.raftrec"), "--quiet")
+
+    for node in cluster.others(leader):
+        node.resume()
+    cluster.wait_settled()
+    index = leader.http.set_key("after", 1).ok()["revision"]
+    eventually(lambda: "after-gap" in segment_names(leader)[0], "the recording continues")
+    assert ending(replay(record(leader, tmp_path / "after.raftrec"), "--quiet"))[0] >= index
+
+
+@pytest.mark.full
+def test_an_outage_with_pending_writes_is_recorded(make_cluster: MakeCluster, tmp_path: Path) -> None:
+    """A checkpoint with these writes is too long, but a gap would lose how the leader stepped down."""
+    cluster = make_cluster(env=LONG_REQUEST_TIMEOUT)
+    leader = start_with_lasting_leader(cluster, election_timeout_seconds=7)
+    step_down = re.compile("becomes Follower in term .*a majority was not heard")
+    for node in cluster.others(leader):
+        node.pause()
+    leave_pending(leader, 12)
+    leader.wait_without_leader()
+    assert step_down.search(replay(record(leader, tmp_path / "during.raftrec")).out)
+    leader.take_disk_image()
+
+    for node in cluster.others(leader):
+        node.resume()
+    leader.set_eventually("after", 1)
+    assert step_down.search(replay(record(leader, tmp_path / "after.raftrec")).out)
+
+    # Without a quorum, the writes stay pending after a restart.
+    cluster.kill_all()
+    leader.restore_disk_image()
+    leader.start().wait_responding()
+    eventually(lambda: replay(record(leader, tmp_path / "restarted.raftrec")), "the node records")
