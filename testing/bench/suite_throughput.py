@@ -49,18 +49,22 @@ AUDIENCES = [WatchWorkload(10), WatchWorkload(100), WatchWorkload(10, watches=10
 
 
 @contextmanager
-def start(run: Run, targets: tuple[str, str]) -> Iterator[tuple[dict[str, Server], argparse.Namespace]]:
+def start(
+    run: Run, targets: tuple[str, str], keys: int = 1000
+) -> Iterator[tuple[dict[str, Server], argparse.Namespace]]:
     """Starts our cluster and the baseline's. Also returns the options of the measurements."""
     options = argparse.Namespace(
-        seconds=max(0.2, 2 * run.scale), rounds=run.scaled(3), keys=1000, route="auto"
+        seconds=max(0.2, 2 * run.scale), rounds=run.scaled(3), keys=keys, route="auto"
     )
     with ExitStack() as stack:
         yield {name: TARGETS[name].start(run.directory / name, 3, stack) for name in targets}, options
 
 
-def measure_requests(targets: tuple[str, str], loads: list[Load], baseline: str, run: Run) -> None:
+def measure_requests(
+    targets: tuple[str, str], loads: list[Load], baseline: str, run: Run, keys: int = 1000
+) -> None:
     errors = {OURS: 0, baseline: 0}
-    with start(run, targets) as (servers, options):
+    with start(run, targets, keys) as (servers, options):
         for load in loads:
             for system, rounds in zip(errors, in_turn(load, servers, options).values(), strict=True):
                 run.record(metric(load), [one["operations_per_second"] for one in rounds], system)
@@ -104,10 +108,21 @@ def requests(
     return Workload(name, measure, rows, 5 + 19 * len(loads), paired=True, baseline=baseline, needs=needs)
 
 
+def large_writes() -> Workload:
+    load = Load("put", 3, 1_000_000, 16)
+    rows = [
+        Row(metric(load), "Writes of 1 MB over gRPC, 16 in flight", "/s"),
+        Row("failed", "Failed requests"),
+    ]
+    measure = partial(measure_requests, GRPC, [load], ETCD, keys=50)
+    return Workload("large-writes", measure, rows, seconds=40, paired=True)
+
+
 EVENT_ROWS = [Row(str(one), f"gRPC events to {one}", "/s") for one in AUDIENCES]
 
 WORKLOADS = [
     requests("http", HTTP, [1, 256], (*SERVERS, "raft-bench")),
     requests("grpc", GRPC, [256], (*SERVERS, "raft-bench-grpc")),
+    large_writes(),
     Workload("watch-events", measure_events, EVENT_ROWS, seconds=80, paired=True),
 ]
