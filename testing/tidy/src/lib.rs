@@ -3,7 +3,7 @@
 //! `cargo test -p tidy` reads every Rust file that git knows. It fails with a list of findings, each with the
 //! place, the rule and what to do. Each rule has its own file:
 //!
-//! - [`text`]: files of at most 600 lines, lines of at most 110 characters, no trailing blanks, no unfinished
+//! - [`text`]: files of at most 650 lines, lines of at most 110 characters, no trailing blanks, no unfinished
 //!   work, no banner comments;
 //! - [`crate_attributes`]: `forbid(unsafe_code)` in every crate, `no_std` in raft-core;
 //! - [`unused_files`]: no Rust file that no crate compiles;

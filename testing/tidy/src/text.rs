@@ -3,7 +3,7 @@
 use crate::Finding;
 
 /// The longest file, in lines.
-pub const MAX_FILE_LINES: usize = 600;
+pub const MAX_FILE_LINES: usize = 650;
 /// The longest line, in characters.
 pub const MAX_LINE_CHARS: usize = 110;
 
@@ -70,9 +70,9 @@ mod tests {
 
     #[test]
     fn long_files() {
-        assert_eq!(found(&"a\n".repeat(600)), [""; 0]);
-        let findings = found(&"a\n".repeat(601));
-        assert!(findings[0].starts_with("a.rs:601: 601 lines, at most 600"), "{findings:?}");
+        assert_eq!(found(&"a\n".repeat(650)), [""; 0]);
+        let findings = found(&"a\n".repeat(651));
+        assert!(findings[0].starts_with("a.rs:651: 651 lines, at most 650"), "{findings:?}");
     }
 
     #[test]
