@@ -37,7 +37,8 @@ _KEY_OVERHEAD = 256
 _MAX_UNCOMPRESSED_BYTES = 1 << 20
 # Compressing random bytes is slow and gains nothing. So a pickle is compressed only if a part of it shrinks,
 # which consists of _SAMPLES evenly spaced pieces of _SAMPLE_BYTES each.
-_SAMPLES, _SAMPLE_BYTES = 16, 4096
+_SAMPLES = 16
+_SAMPLE_BYTES = 4096
 
 
 class Expiry(NamedTuple):
@@ -81,7 +82,8 @@ class Entry(NamedTuple):
 
     def operations(self) -> list[Operation]:
         """Returns the operations that write it."""
-        (deadline, ttl), number = self.expiry, Key(self.key + NUMBER_SUFFIX)
+        deadline, ttl = self.expiry
+        number = Key(self.key + NUMBER_SUFFIX)
         if self.expiry.has_passed:
             return deletion(self.key)
         if isinstance(self.content, int):

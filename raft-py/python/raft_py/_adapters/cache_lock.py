@@ -37,8 +37,13 @@ class CacheLock:
         blocking_timeout: float | None,
         thread_local: bool,
     ) -> None:
-        self._store, self._key, self.name, self.timeout = store, key, name, timeout
-        self.sleep, self.blocking, self.blocking_timeout = sleep, blocking, blocking_timeout
+        self._store = store
+        self._key = key
+        self.name = name
+        self.timeout = timeout
+        self.sleep = sleep
+        self.blocking = blocking
+        self.blocking_timeout = blocking_timeout
         self.local = threading.local() if thread_local else SimpleNamespace()
         self.local.token = None
 
@@ -85,7 +90,8 @@ class CacheLock:
 
     def extend(self, additional_time: float, replace_ttl: bool = False) -> bool:
         """Adds seconds to the remaining time, or replaces it."""
-        token, seconds = self._token(), additional_time
+        token = self._token()
+        seconds = additional_time
         if not self.timeout:
             raise self._error("LockError", "has no timeout, so it cannot be extended")
         item = None if replace_ttl else run_blocking(self._store.txn([], [Key(self._key).get()])).results[0]

@@ -25,7 +25,9 @@ async def find(store: CacheConnection, prefix: str, pattern: str) -> dict[str, s
     tokens = list(_TOKEN.finditer(pattern))
     regex = re.compile("".join(map(_translate, tokens)), re.DOTALL)
     start = escape("".join(takewhile(bool, (token["literal"] for token in tokens))))[:SHORTENED_LENGTH]
-    found, after, keys = {}, None, range_of(prefix, 0, HASHES - 1)
+    found = {}
+    after = None
+    keys = range_of(prefix, 0, HASHES - 1)
     while True:
         page = await store.send(composite_requests.range_page(*keys, after, values=False))
         for item in page.items:

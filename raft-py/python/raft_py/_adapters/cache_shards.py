@@ -82,7 +82,8 @@ class Shard(NamedTuple):
 
     def initialize(self) -> Operation:
         """Creates the counter of a new, empty shard. Its result is None for any other shard."""
-        counter, keys = Key(self._counter), cache_entries.range_of(self.prefix, self.first, self.last)
+        counter = Key(self._counter)
+        keys = cache_entries.range_of(self.prefix, self.first, self.last)
         return first_match([([counter.absent, composite_requests.KeyRange(*keys).absent], [counter.set(0)])])
 
     async def make_space(self, store: CacheConnection, size: int) -> None:
@@ -104,10 +105,12 @@ class Shard(NamedTuple):
     async def _evict(self, store: CacheConnection, size: int) -> None:
         """Evicts expired entries, and then the least recently written ones, until a quarter of the budget
         would be free after writing `size` bytes."""
-        counter, measured = Key(self._counter), Key(f"{self._counter}/measured")
+        counter = Key(self._counter)
+        measured = Key(f"{self._counter}/measured")
         counted, previous = (await store.txn([], [counter.get(), measured.get()])).results
         entries = sorted(await self._measure(store))
-        used, target = sum(entry.size for entry in entries), self.budget * 3 // 4 - size
+        used = sum(entry.size for entry in entries)
+        target = self.budget * 3 // 4 - size
         evictions = []
         for entry in entries:
             if entry.is_live and used <= target:

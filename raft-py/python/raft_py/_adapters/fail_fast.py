@@ -16,7 +16,9 @@ T = TypeVar("T")
 _LOG = logging.getLogger("raft_py.cache")
 UNAVAILABLE_ERRORS = (*OUTAGE_ERRORS, NotRunningError)
 # In seconds. After a call has failed, the shorter timeout applies for a period, or until a call succeeds.
-_TIMEOUT, _OUTAGE_TIMEOUT, _OUTAGE_PERIOD = 1.0, 0.05, 5.0
+_TIMEOUT = 1.0
+_OUTAGE_TIMEOUT = 0.05
+_OUTAGE_PERIOD = 5.0
 # When that period ends. Django creates a cache for each thread and for each async request.
 _outages: weakref.WeakKeyDictionary[Backend, float] = weakref.WeakKeyDictionary()
 

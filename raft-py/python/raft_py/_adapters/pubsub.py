@@ -26,7 +26,8 @@ LOG = logging.getLogger("raft_py.channels")
 # be removed at once, because a caller whose `receive` has timed out may call `receive` again.
 _IDLE_TIMEOUT = 60.0
 _RECONNECT_DELAY = 0.5
-_ADD, _DISCARD = b"add:", b"discard:"
+_ADD = b"add:"
+_DISCARD = b"discard:"
 
 
 def topic_of(kind: str, name: str) -> bytes:
@@ -92,7 +93,8 @@ class Subscriber:
 
     async def receive(self, name: str) -> bytes:
         """Waits for the next message of a channel."""
-        channel, message = self.channels[name], None
+        channel = self.channels[name]
+        message = None
         if channel.removal:
             channel.removal.cancel()
         channel.removal = None
@@ -108,7 +110,8 @@ class Subscriber:
     def remove_when_idle(self, name: str) -> None:
         """Removes a channel after `_IDLE_TIMEOUT`, unless `receive` is called for it before then. Channels
         has no call that closes a channel, so only this timeout frees it."""
-        channel, loop = self.channels.get(name), self.task.get_loop()
+        channel = self.channels.get(name)
+        loop = self.task.get_loop()
         if channel and not (channel.receivers or channel.removal or loop.is_closed()):
             channel.removal = loop.call_later(_IDLE_TIMEOUT, self._remove, name)
 
@@ -146,7 +149,8 @@ class Subscriber:
         """Applies a membership message, or queues any other message for the subscribers of its topic."""
         topic, newline, message = stored.partition(b"\n")
         if topic.startswith((_ADD, _DISCARD)):
-            channel_topic, group_topic = topic.partition(b":")[2] + newline, message
+            channel_topic = topic.partition(b":")[2] + newline
+            group_topic = message
             for channel in list(self._topics.get(channel_topic, ())):
                 self._set_subscription(channel, group_topic, topic.startswith(_ADD))
         else:

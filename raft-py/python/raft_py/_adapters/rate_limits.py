@@ -52,7 +52,8 @@ class RateLimits:
     """The methods of a storage for `limits`. `expiry` is the length of a window in seconds."""
 
     def __init__(self, store: Connection, prefix: str) -> None:
-        self._store, self._prefix = store, prefix
+        self._store = store
+        self._prefix = prefix
 
     def _key(self, name: str, part: str) -> str:
         return f"{self._prefix}{escape(name)}#{part}"
@@ -88,7 +89,8 @@ class RateLimits:
 
     async def acquire_entry(self, name: str, limit: int, expiry: float, amount: int) -> bool:
         """Counts a hit in a moving window, unless that would exceed the limit."""
-        total, renewed = Key(self._key(name, "total")), Key(self._key(name, "renewed"))
+        total = Key(self._key(name, "total"))
+        renewed = Key(self._key(name, "renewed"))
         while (window := await self._moving_window(name)).cost + amount <= limit:
             if amount <= 0:
                 return True
@@ -130,7 +132,8 @@ class RateLimits:
 
     async def acquire_sliding_window_entry(self, name: str, limit: int, expiry: float, amount: int) -> bool:
         """Counts a hit, unless the weighted count of two windows would exceed the limit."""
-        latest, earlier = Key(self._key(name, "latest")), Key(self._key(name, "earlier"))
+        latest = Key(self._key(name, "latest"))
+        earlier = Key(self._key(name, "earlier"))
         while True:
             window = await self._sliding_window(name, expiry)
             allowed = limit - math.floor(window.previous_count * window.previous_ttl / expiry)

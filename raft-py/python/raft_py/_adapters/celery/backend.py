@@ -104,11 +104,14 @@ class RaftBackend(KeyValueStoreBackend):
     ) -> Iterator[tuple[str, Meta]]:
         """Yields the results of tasks as they become ready."""
         pending = {self._key(self.get_key_for_task(task_id)): task_id for task_id in task_ids}
-        deadline, interval, iterations = Deadline(timeout), max(interval or 0.5, RETRY_DELAY), 0
+        deadline = Deadline(timeout)
+        interval = max(interval or 0.5, RETRY_DELAY)
+        iterations = 0
         may_poll = on_message is None  # Polls miss intermediate states.
         for update in self._updates(pending, lambda: max(min(interval, deadline.left()), 0.001), may_poll):
             if update is not None:
-                key, meta = update[0], self.decode_result(update[1])
+                key = update[0]
+                meta = self.decode_result(update[1])
                 if on_message is not None:
                     on_message(meta)
                 if on_interval is not None and meta["status"] in states.PROPAGATE_STATES:
@@ -145,7 +148,8 @@ class RaftBackend(KeyValueStoreBackend):
         self, pending: dict[str, str], since: int, wait: Callable[[], float]
     ) -> Iterator[tuple[str, Any] | None]:
         """Watches the last task for one period, or until it is ready. A group cannot be complete earlier."""
-        last, period = next(reversed(pending)), Deadline(wait())
+        last = next(reversed(pending))
+        period = Deadline(wait())
         with self._keys.watch(key=last, since=since) as watch:
             while last in pending and (left := period.left()):
                 if (change := watch.next(left)) and not change.deleted:

@@ -27,7 +27,9 @@ class Chord:
     """The state of a chord, which lasts for `ttl` seconds after its last change."""
 
     def __init__(self, keys: Namespace, group_id: str, ttl: float | None) -> None:
-        self._keys, self._id, self._ttl = keys, str(group_id), ttl
+        self._keys = keys
+        self._id = str(group_id)
+        self._ttl = ttl
 
     def _key(self, *parts: str) -> str:
         return self._keys.key("chords", self._id, *parts)

@@ -19,7 +19,8 @@ from raft_py._kv.requests import Key
 
 # A worker holds a task for at most this many seconds before its ETA.
 _MAX_HOLD = 120.0
-_MAX_DELAY, _REVOCATION_TTL = 3 * 86_400.0, 7 * 86_400.0
+_MAX_DELAY = 3 * 86_400.0
+_REVOCATION_TTL = 7 * 86_400.0
 _REVOCATIONS_PER_REQUEST = 256
 
 

@@ -75,7 +75,8 @@ class RaftScheduler(Scheduler):
 
     def _load_last_runs(self) -> None:
         """Also starts the first period of new entries, and deletes those that have left the schedule."""
-        stored, writes = {item.key: item.value for item in self._keys.items(self._key(""))}, []
+        stored = {item.key: item.value for item in self._keys.items(self._key(""))}
+        writes = []
         for name, entry in self.schedule.items():
             entry.last_run_at = now = entry.default_now()
             if record := stored.pop(self._key(name), None):
@@ -92,7 +93,9 @@ class RaftScheduler(Scheduler):
         self._heap = None
 
     def apply_entry(self, entry: Any, producer: Any = None) -> None:
-        io, key, record = self._keys.io, Key(self._key(entry.name)), _record_of(self.schedule[entry.name])
+        io = self._keys.io
+        key = Key(self._key(entry.name))
+        record = _record_of(self.schedule[entry.name])
         write = partial(io.send, requests.transact([self._guard], [key.set(record)], [key.get()]))
         done = run_blocking(retry_during_outage(io, Deadline(None), write))
         # An attempt whose response was lost may have recorded the run.

@@ -45,9 +45,11 @@ class Settler:
     """Ends the claims of a connection. Each write is conditional, so it can be retried."""
 
     def __init__(self, keys: Namespace) -> None:
-        self._io, self._changed = keys.io, threading.Condition()
+        self._io = keys.io
+        self._changed = threading.Condition()
         self._pending: list[_Settlement] = []
-        self._has_thread, self._settled_count = False, 0
+        self._has_thread = False
+        self._settled_count = 0
 
     def acknowledge(self, claim: Claim) -> None:
         """Deletes a message, even if its claim was lost: it need not be delivered again."""

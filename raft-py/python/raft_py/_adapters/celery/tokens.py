@@ -33,7 +33,9 @@ def take_url(connection: Any) -> str:
     a URL with a token moves there. Clones of the connection inherit it."""
     url: str = connection.hostname or ""
     if connection.alt and all(re.fullmatch(r"raft://.*:\d+/?(\?.*)?", it) for it in connection.alt):
-        url, connection.alt, connection.cycle = ",".join(connection.alt), [], None  # The client fails over.
+        url = ",".join(connection.alt)  # The client fails over.
+        connection.alt = []
+        connection.cycle = None
     if "@" in url:
         if without_token(str(connection.password)) == url:
             url = connection.password

@@ -82,7 +82,8 @@ def _check_claim_at_start(sender: Any, request: Any, **_: Any) -> None:
     """
     if not isinstance(request.message.channel, Channel):
         return
-    reference, methods = weakref.ref(request), type(request)  # A cycle would keep the message in memory.
+    reference = weakref.ref(request)  # A cycle would keep the message in memory.
+    methods = type(request)
 
     def execute(*arguments: Any, **options: Any) -> Any:
         if _may_start(reference()):
