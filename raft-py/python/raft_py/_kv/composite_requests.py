@@ -94,7 +94,8 @@ def converted(request: Request[T], convert: Callable[[T], U]) -> Request[U]:
 
 def increment_with_ttl(key: str, by: int, ttl: float) -> Request[int]:
     """Adds to a number, or creates it with a TTL. Returns the new number."""
-    counter, by = Key(key), operator.index(by)
+    counter = Key(key)
+    by = operator.index(by)
     # The increment is part of the request even if the key is created, so the node checks the range of `by`.
     body = (
         f'{{"if":[{counter.absent._text}],"then":[{counter.set(by, ttl=ttl)._text}],'

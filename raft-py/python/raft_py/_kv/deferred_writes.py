@@ -61,8 +61,11 @@ class DeferredCommand(DeferredCall):
     """A command of an object."""
 
     def __init__(self, backend: Backend, command: bytes, on: str | None, timeout: float | None) -> None:
-        self._backend, self._command, self.size = backend, command, len(command)
-        self._on, self._timeout = on, timeout
+        self._backend = backend
+        self._command = command
+        self.size = len(command)
+        self._on = on
+        self._timeout = timeout
         self.target = (backend, timeout, on) if backend.protocols.takes_batches(on) else None
 
     def send(self, calls: Sequence[DeferredCommand]) -> Sequence[bytes]:
@@ -73,7 +76,9 @@ class DeferredCommand(DeferredCall):
         return run_blocking(self._commit([call._command for call in calls]))
 
     async def _commit(self, commands: list[bytes]) -> list[bytes]:
-        backend, mode, where = self._backend, Mode.BLOCKING, (self._on, self._timeout)
+        backend = self._backend
+        mode = Mode.BLOCKING
+        where = (self._on, self._timeout)
         if len(commands) == 1:
             return [await backend.commit(mode, commands[0], *where)]
         results = _native.decode_batch(await backend.commit(mode, _native.encode_batch(commands), *where))
@@ -91,8 +96,12 @@ class DeferredMethod(DeferredCommand):
     _timeout = None
 
     def __init__(self, binding: Binding, backend: Backend, method: MethodSignature, command: bytes) -> None:
-        self._backend, self._command, self.size = backend, command, len(command)
-        self._binding, self._method, self._on = binding, method, binding.on
+        self._backend = backend
+        self._command = command
+        self.size = len(command)
+        self._binding = binding
+        self._method = method
+        self._on = binding.on
         self.target = (backend, binding.protocol) if binding.protocol.takes_batches else None
 
     async def _commit(self, commands: list[bytes]) -> list[bytes]:
@@ -118,9 +127,13 @@ class DeferredRequest(DeferredCall):
     """A write of the store. Several become a transaction, which has all their conditions."""
 
     def __init__(self, backend: Backend, request: Request[Any], timeout: float | None) -> None:
-        self._backend, self._request, self._timeout = backend, request, timeout
+        self._backend = backend
+        self._request = request
+        self._timeout = timeout
         if request.write is not None:
-            self.target, self.key, self.size = (backend, timeout), request.write.key, len(request.body)
+            self.target = (backend, timeout)
+            self.key = request.write.key
+            self.size = len(request.body)
 
     def send(self, writes: Sequence[DeferredRequest]) -> Sequence[Any]:
         if len(writes) == 1:

@@ -103,11 +103,13 @@ class ManagedLease:
         """Ends an adopted lease in this process, after it has ended with its key."""
         if self.native is not None and not self.is_inherited:
             self.native.forget()
-            self._is_relied_on, self._is_revoked = False, True
+            self._is_relied_on = False
+            self._is_revoked = True
 
     def _native_request(self, io: RecipeIo, is_used_at_once: bool) -> tuple[int, bool, Any, Any]:
         _interpreter_exit.register_process(os.getpid())
-        self._process, loop = _native.Process(), io.event_loop()
+        self._process = _native.Process()
+        loop = io.event_loop()
         on_lost = in_loop(loop, self._on_lost) if loop and self._on_lost else self._on_lost
         lost = partial(_report_loss, io.backend if io.backend.needs_reference else None, on_lost, self.loss)
         return requests.milliseconds(self.ttl), is_used_at_once, lost, loop

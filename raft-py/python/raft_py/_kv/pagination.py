@@ -31,7 +31,8 @@ class Items(Iterator[KeyValue[M]], Generic[M]):
         self._model = model
         self._by_key: dict[str, M] = {}
         first = read(None)
-        self._items, self._revision = _all(first, read), first.revision
+        self._items = _all(first, read)
+        self._revision = first.revision
 
     @property
     def revision(self) -> int:

@@ -123,7 +123,9 @@ class BlockingIo:
                 f"this needs a RaftNode or a RaftClient, not {store!r}. For an AsyncRaftClient, there are "
                 "AsyncLock and the like"
             )
-        self._store, self.backend, self._is_wanted = store, store._backend, is_wanted
+        self._store = store
+        self.backend = store._backend
+        self._is_wanted = is_wanted
         self._check = None if is_wanted is None else partial(_should_continue, self.backend, is_wanted)
 
     async def send(self, request: Request[T], max_timeout: float = math.inf) -> T:
@@ -151,7 +153,8 @@ class BlockingIo:
 
     async def changes(self, condition: WatchCondition, seconds: float, poll: Poll | None) -> list[Change]:
         """Waits for changes. Other greenlets run meanwhile, because an interrupted wait loses nothing."""
-        deadline, needed = Deadline(seconds), condition.needed
+        deadline = Deadline(seconds)
+        needed = condition.needed
         what = path(condition.prefix, condition.key, condition.since, False)
         watch: Watch = Watch(begin_watch(self._store._calls(), what, max(seconds, _MIN_TIMEOUT), self._check))
         with watch:
@@ -254,7 +257,8 @@ class AsyncIo:
 
     async def changes(self, condition: WatchCondition, seconds: float, poll: Poll | None) -> list[Change]:
         """Waits for changes."""
-        deadline, needed = Deadline(seconds), condition.needed
+        deadline = Deadline(seconds)
+        needed = condition.needed
         what = path(condition.prefix, condition.key, condition.since, False)
         watch: AsyncWatch = await open_async_watch(self.backend.handle(), what, max(seconds, _MIN_TIMEOUT))
         async with watch:

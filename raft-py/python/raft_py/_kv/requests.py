@@ -454,8 +454,10 @@ def transact(
     fence: Condition | Iterable[Condition] = (),
 ) -> Request[Transacted]:
     """Checks conditions, and runs operations accordingly. Runs none unless the fences hold."""
-    conditions, fences = _listed(conditions, Condition), _fences(fence)
-    then, otherwise = _listed(then, Operation), _listed(otherwise, Operation)
+    conditions = _listed(conditions, Condition)
+    fences = _fences(fence)
+    then = _listed(then, Operation)
+    otherwise = _listed(otherwise, Operation)
 
     def read(response: Any) -> Transacted:
         branch = response["results"][0] if fences and not response["succeeded"] else response

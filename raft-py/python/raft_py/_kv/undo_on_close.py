@@ -31,7 +31,8 @@ class UndoOnClose:
     """The operations of one native node or client."""
 
     def __init__(self, native: _native.Cluster) -> None:
-        self._native, self._is_closing = native, False
+        self._native = native
+        self._is_closing = False
         self._pending: dict[object, tuple[_native.Process, Callable[[], object], _Undo]] = {}
         _all.add(self)
 

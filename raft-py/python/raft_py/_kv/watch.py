@@ -131,7 +131,8 @@ class Watch(_Watch[M]):
     ) -> None:
         super().__init__(model)
         self._check_node = check_node
-        self._native, self._has_ended = native, False
+        self._native = native
+        self._has_ended = False
         # An error ends the watch of a node, and this begins the next one. That of a client continues by
         # itself.
         self._resume = again
@@ -234,8 +235,11 @@ class AsyncWatch(_Watch[M]):
 
     def __init__(self, client: Handle, native: _native.AsyncWatcher, model: type[M] | None = None) -> None:
         super().__init__(model)
-        self._handle, self._native, self._is_closed = client, native, False
-        self._last, self._process = native.began, _native.Process()
+        self._handle = client
+        self._native = native
+        self._is_closed = False
+        self._last = native.began
+        self._process = _native.Process()
         # It continues when `next` gives up, so that an outage is measured across calls.
         self._pending: asyncio.Task[Any] | None = None
         self._slice_end = 0.0
