@@ -32,7 +32,8 @@ class ClientBackend(Backend):
 
     def _connect(self) -> None:
         self.native = _native.Client(self._settings)
-        self._handle, self._is_released = Handle(self.native), False
+        self._handle = Handle(self.native)
+        self._is_released = False
 
     @property
     def is_open(self) -> bool:

@@ -22,7 +22,8 @@ from typing import NamedTuple
 
 from raft_py import _native
 
-_LATEST, _HOSTING = "workers-code.latest", "workers-code.hosting"
+_LATEST = "workers-code.latest"
+_HOSTING = "workers-code.hosting"
 _first_uses: weakref.WeakKeyDictionary[type, dict[int, float]] = weakref.WeakKeyDictionary()
 
 
@@ -59,7 +60,9 @@ class HostingCode:
     """One process's view of those files. If they cannot be used, every process may host the node."""
 
     def __init__(self, directory: Path, code: Mapping[str, int], loaded: float) -> None:
-        self._directory, self._code, self._loaded = directory.absolute(), code, loaded
+        self._directory = directory.absolute()
+        self._code = code
+        self._loaded = loaded
         self._paths = {name: self._directory / name for name in (_LATEST, _HOSTING)}
         self._accepted = code
         """The latest code after this process has started."""

@@ -33,7 +33,8 @@ def isolate_nodes() -> None:
     This also applies to subprocesses, but not to `RaftCluster`. Nodes with the same name and port get the
     same directory and port, until the next call. The directories are removed when this process exits.
     """
-    directory, process = tempfile.mkdtemp(prefix="raft-test-"), os.getpid()
+    directory = tempfile.mkdtemp(prefix="raft-test-")
+    process = os.getpid()
     os.environ[_VARIABLE] = directory
 
     def remove() -> None:

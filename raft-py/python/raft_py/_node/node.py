@@ -178,9 +178,14 @@ class RaftNode(Store):
         timeout = 5.0 if request_timeout is None else request_timeout
         if isolated := isolated_arguments(node_id, port, ephemeral):
             given.update(isolated)
-            port, host, join, tls, token_file = isolated["port"], None, None, None, None
+            port = isolated["port"]
+            host = None
+            join = None
+            tls = None
+            token_file = None
             # No other process runs the test's node.
-            workers, client_only = workers or (bool(client_only) and not ephemeral), False
+            workers = workers or (bool(client_only) and not ephemeral)
+            client_only = False
         config = NodeConfig(
             _native.Settings(given), node_id, host or "127.0.0.1", port, join, timeout, tls, token_file
         )

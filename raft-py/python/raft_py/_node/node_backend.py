@@ -68,7 +68,8 @@ class NodeBackend(Backend):
     def connect(self, members: list[str], *, is_first_local: bool = False) -> ClientBackend:
         """Returns a client of these addresses, with this node's credentials. With `is_first_local`, its
         reads can begin at the first one."""
-        tls, token_file = self.config.tls, self.config.token_file
+        tls = self.config.tls
+        token_file = self.config.token_file
         tls = None if tls is None or tls.mode == "off" else tls
         endpoints = [f"{'https' if tls else 'http'}://{address}" for address in dict.fromkeys(members)]
         token = None if token_file is None else _root_token(Path(token_file))

@@ -23,7 +23,8 @@ def accepts_connections(host: str, port: int) -> bool:
 def own_address(config: NodeConfig) -> str:
     """Returns the running node's advertised address, unless it can be reached only on loopback. Workers then
     still reach it, so their errors and `explain` name that mistake."""
-    advertised, host = config.settings.address, config.host.strip("[]")
+    advertised = config.settings.address
+    host = config.host.strip("[]")
     known_as, _, port = advertised.rpartition(":")
     known_as = known_as.strip("[]")
     if not _is_loopback(host) or _is_loopback(known_as) or accepts_connections(known_as, int(port)):

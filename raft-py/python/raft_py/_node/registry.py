@@ -32,7 +32,8 @@ class _Resources(NamedTuple):
 
     @classmethod
     def of(cls, node: LocalNode) -> _Resources:
-        config, data_dir = node.config, node.config.settings.data_dir
+        config = node.config
+        data_dir = node.config.settings.data_dir
         directory = None if data_dir is None else os.path.realpath(data_dir)
         return cls(config.node_id, config.host, config.port, directory, frozenset(config.addresses))
 
