@@ -48,7 +48,8 @@ def check_hook(part: object, name: str, *parameters: str) -> None:
     """Raises ConfigError unless the node can call a method with these parameters, if the class has it."""
     if not has_method(part, name):
         return
-    method, where = getattr(part, name), f"{type(part).__name__}.{name}"
+    method = getattr(part, name)
+    where = f"{type(part).__name__}.{name}"
     if is_async_or_generator(method):
         raise ConfigError(f"{where} cannot be used: {MUST_BE_SYNCHRONOUS}")
     try:

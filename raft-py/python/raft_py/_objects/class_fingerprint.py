@@ -115,7 +115,8 @@ class _CodeCollector:
         self._pending.extend(functools.partial(self._add_global, space, reference) for reference in new)
 
     def _add_global(self, space: _Namespace, reference: Reference) -> None:
-        name, value = reference[0], space.get(reference[0])
+        name = reference[0]
+        value = space.get(reference[0])
         if type(value) is ModuleType and reference[1:] and self._is_own(value.__name__):
             self._follow(vars(value), [reference[1:]])
         source = self._source_of(space)
@@ -161,7 +162,8 @@ class _CodeCollector:
         for name, cell in zip(function.__code__.co_freevars, function.__closure__ or ()):
             with contextlib.suppress(ValueError):  # It is empty.
                 self._add_value(f"{label} {name}", cell.cell_contents)
-        names, space = sorted({name for code in codes for name in code.co_names}), function.__globals__
+        names = sorted({name for code in codes for name in code.co_names})
+        space = function.__globals__
         modules = [name for name in names if type(space.get(name)) is ModuleType]
         self._follow(space, [(name,) for name in names])
         self._follow(space, [(module, name) for module in modules for name in names])
@@ -183,7 +185,8 @@ def _namespace_of(kind: type) -> _Namespace:
 
 def _functions_in(value: Any) -> Iterator[FunctionType]:
     """Returns a function, or those of a descriptor, with those that their decorators wrap."""
-    kind, inner = type(value), []
+    kind = type(value)
+    inner = []
     if kind is FunctionType:
         yield value
     if kind in (FunctionType, _CACHED_FUNCTION):

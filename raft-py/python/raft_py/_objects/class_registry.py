@@ -188,7 +188,8 @@ def added_fields(kind: Any) -> Mapping[str, Any]:
 def undeclared_attributes(value: Any) -> list[str]:
     """Returns the attributes of a dataclass's object that are not fields, and so are not replicated."""
     kind: Any = type(value)
-    attributes, fields = getattr(value, "__dict__", {}), fields_of(kind)
+    attributes = getattr(value, "__dict__", {})
+    fields = fields_of(kind)
     if attributes.keys() <= fields.keys():
         return []
     return [name for name in list(attributes) if name not in fields and name not in _cached_by(kind)]

@@ -100,7 +100,8 @@ class Codec:
     def __init__(self, classes: ClassRegistry, *, is_for_snapshots: bool = False) -> None:
         self.is_strict = False
         """Whether to refuse dataclasses with attributes that they do not declare."""
-        self._classes, self._is_for_snapshots = classes, is_for_snapshots
+        self._classes = classes
+        self._is_for_snapshots = is_for_snapshots
         self._list_decoders = dict(_LIST_DECODERS)
         self._converters: dict[type, Callable[[Any], Conversion | None]] = {
             **{kind: functools.partial(_convert_to_text, kind) for kind in _STRING_ENCODINGS},

@@ -49,7 +49,9 @@ class CommandStamp:
     __slots__ = ("_draws", "microseconds", "seed")
 
     def __init__(self, microseconds: int, seed: bytes) -> None:
-        self.microseconds, self.seed, self._draws = microseconds, seed, 0
+        self.microseconds = microseconds
+        self.seed = seed
+        self._draws = 0
 
     @classmethod
     def generate(cls) -> CommandStamp:

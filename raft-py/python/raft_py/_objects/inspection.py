@@ -23,7 +23,9 @@ from raft_py._objects.collections_codec import StateDefaultDict
 
 PAGE_ROWS = 50
 # The characters of a value within another, of one in a row, and of the one at the path.
-_NESTED_LENGTH, _ROW_LENGTH, _VALUE_LENGTH = 40, 120, 100_000
+_NESTED_LENGTH = 40
+_ROW_LENGTH = 120
+_VALUE_LENGTH = 100_000
 _PREVIEW_ITEMS = 4
 _MAX_INT_BITS = 2000
 # Sets of up to this many strings are sorted, because their order differs between replicas.
@@ -84,7 +86,8 @@ def _format_scalar(value: Any, length: int) -> str | None:
         member = _attributes(value)
         return f"{kind.__name__}.{member.get('_name_') or _format_scalar(member.get('_value_'), length)}"
     if base := _base_of(value, _STRINGS):
-        start, size = base.__getitem__(value, slice(length)), base.__len__(value)
+        start = base.__getitem__(value, slice(length))
+        size = base.__len__(value)
         return repr(start) + (f"… (length {size:,})" if size > length else "")
     if base := _base_of(value, (int, float)):
         bits = int.bit_length(value) if base is int else 0
@@ -173,7 +176,8 @@ def _summary(value: object, length: int, modules: set[str]) -> str:
     """Describes a value without its children."""
     if (text := _format_scalar(value, length)) is not None:
         return text
-    name, children = type(value).__name__, _Children(value, modules)
+    name = type(value).__name__
+    children = _Children(value, modules)
     name = "defaultdict" if type(value) is StateDefaultDict else name
     return f"<{name} of {children.count - len(children.attributes):,}>" if children.base else f"<{name}>"
 
@@ -182,7 +186,8 @@ def _preview(value: object, modules: set[str]) -> tuple[str, bool]:
     """Describes a value with its first children. Also returns whether its own page shows more."""
     if (text := _format_scalar(value, _ROW_LENGTH)) is not None:
         return text, len(text) > _ROW_LENGTH
-    children, parts = _Children(value, modules), []
+    children = _Children(value, modules)
+    parts = []
     for position, (name, child) in enumerate(children.between(0, _PREVIEW_ITEMS)):
         key, text = (_summary(it, _NESTED_LENGTH, modules) for it in (name, child))
         if position < len(children.attributes):
@@ -211,9 +216,13 @@ def read_page(parts: Mapping[str, object], path: Sequence[str], offset: int) -> 
             label += f"{_preview(name, modules)[0]}: "
     if (text := _format_scalar(value, _VALUE_LENGTH)) is not None:
         return Page([], [], [], None, label + text)
-    children, end, rows, steps = _Children(value, modules), offset + PAGE_ROWS, [], []
+    children = _Children(value, modules)
+    end = offset + PAGE_ROWS
+    rows = []
+    steps = []
     for position, (name, child) in enumerate(children.between(offset, end), offset):
-        named, (text, has_more) = children.step_of(position, name, child), _preview(child, modules)
+        named = children.step_of(position, name, child)
+        text, has_more = _preview(child, modules)
         rows.append([named or f"@{position} {_preview(name, modules)[0]}", text])
         steps.append((named or f"@{position}") if has_more else None)
     following = end if end < children.count else None

@@ -46,7 +46,8 @@ class ReplLockManager:
         """Takes a lock. Returns whether this object has it now, also if it had it before."""
         _check(lock_id, self._self_id, 0, 0)
         with self._acquire_lock:
-            had, began = self.is_acquired(lock_id), time.time()
+            had = self.is_acquired(lock_id)
+            began = time.time()
             self._pending_releases.discard(lock_id)
             try:
                 acquired = self._acquire(lock_id, self._self_id, began, began + self._seconds)
@@ -146,7 +147,8 @@ def _check(lock_id: Any, owner: Any, now: Any, expires: Any) -> None:
 def _renew(reference: weakref.ref[ReplLockManager]) -> None:
     """Renews the locks of an object until it has none, or is gone, or its node has stopped."""
     while (manager := reference()) is not None:
-        pause, now = manager._seconds / 4, time.time()
+        pause = manager._seconds / 4
+        now = time.time()
         try:
             manager._retry_releases()
             if manager._extend(manager._self_id, now, now + manager._seconds) == 0:

@@ -140,7 +140,8 @@ class MachineProtocol:
         content = self.codec.decode(result[len(_ERROR) : -1])
         with contextlib.suppress(DecodeError):
             content.update(self.codec.decode(details))
-        name, arguments = content["type"], content["args"]
+        name = content["type"]
+        arguments = content["args"]
         kind = _imported(content.setdefault("module", "builtins"), name)
         error: BaseException = ConflictError(f"the command raised {name}({', '.join(map(repr, arguments))})")
         # These would end the caller's loop, or pass for a failure of its own request.
@@ -168,7 +169,8 @@ class MachineProtocol:
             ) from None
 
     def _exception(self, content: dict[str, Any]) -> BaseException:
-        name, arguments = content["type"], content["args"]
+        name = content["type"]
+        arguments = content["args"]
         if "traceback" in content:
             return _undeclared_exception(name, arguments, content["traceback"])
         if name in _BUILTIN_ERRORS:

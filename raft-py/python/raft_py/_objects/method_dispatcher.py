@@ -167,13 +167,15 @@ class MethodDispatcher:
             return [context.host.running, context.host.index]
         getter = self._find_property(query) if mode else None
         read = getter or self._find_read(query, mode)
-        on, name = str(query.get("on", "")), str(query["call"])
+        on = str(query.get("on", ""))
+        name = str(query["call"])
         if (listed := self._listed[on]) is not None and name not in listed:
             raise BadRequestError(f"{name} is not in the query_methods of {type(self._parts[on]).__name__}")
         part = self._parts[on]
         if not mode:
             return read(part)
-        context.refused_write, before = None, _public_attributes(part)
+        before = _public_attributes(part)
+        context.refused_write = None
         try:
             result = _materialize(read(part))
             if getter is None:  # A property may fill a public attribute at its first use.
@@ -188,7 +190,8 @@ class MethodDispatcher:
     def _find_read(self, query: Any, mode: Any) -> Callable[[Any], Any]:
         method, arguments, named = self._read(query)
         check_fields(query)
-        name, part = query["call"], self._parts[str(query.get("on", ""))]
+        name = query["call"]
+        part = self._parts[str(query.get("on", ""))]
         is_hidden = not is_readable(type(part), name) or (name.startswith("_") and not mode)
         if is_hidden or signature_of(method):
             raise BadRequestError(f"{name} is not a method that reads: use propose to call a @replicated one")
@@ -202,7 +205,8 @@ class MethodDispatcher:
         return query.get("proxy") if type(query) is dict else None
 
     def _find_property(self, query: dict[str, Any]) -> Callable[[Any], Any] | None:
-        part, name = self._parts.get(str(query.get("on", ""))), str(query.get("call"))
+        part = self._parts.get(str(query.get("on", "")))
+        name = str(query.get("call"))
         member: Any = getattr(type(part), name, None)
         if not isinstance(member, PROPERTY_TYPES) or not is_readable(type(part), name):
             return None
@@ -212,7 +216,8 @@ class MethodDispatcher:
     def _read(self, call: Any) -> tuple[Callable[..., Any], list[Any], dict[str, Any]]:
         if type(call) is not dict or type(call.get("call")) is not str:
             raise BadRequestError('a call has the form {"call": "add", "args": [1]}')
-        arguments, named = call.get("args", []), call.get("named", {})
+        arguments = call.get("args", [])
+        named = call.get("named", {})
         if type(arguments) is not list or type(named) is not dict or not set(map(type, named)) <= {str}:
             raise BadRequestError('"args" must be a list, and "named" an object')
         return self._find(str(call.get("on", "")), call["call"]), arguments, named

@@ -136,7 +136,8 @@ def references(root: ast.AST) -> set[Reference]:
     found: set[Reference] = set()
     pending = [root]
     while pending:
-        node, attributes = pending.pop(), []
+        node = pending.pop()
+        attributes = []
         while isinstance(node, ast.Attribute):
             attributes.append(node.attr)
             node = node.value

@@ -66,7 +66,8 @@ class ObjectState:
         return values
 
     def _extras(self) -> dict[str, Any]:
-        extras, base = self._slot_values(), self._container
+        extras = self._slot_values()
+        base = self._container
         if base in (OrderedDict, dict):
             extras[_ITEMS] = dict(base.items(self._part))
         elif base:
@@ -113,7 +114,8 @@ class ObjectState:
         if self._has_snapshot:
             return Values(self._part.snapshot(), {}, [])
         # Sorted, because a node that has restored a snapshot may have them in another order.
-        attributes, extras = dict(sorted(self._attributes().copy().items())), self._extras()
+        attributes = dict(sorted(self._attributes().copy().items()))
+        extras = self._extras()
         deleted = sorted(self._initial_names - attributes.keys() - extras.keys())
         if check:
             self._omit_unsupported(attributes, attributes.keys() & cached_properties(self._kind), check)
@@ -172,7 +174,8 @@ class ObjectState:
 
     def _take_extras(self, values: dict[str, Any]) -> None:
         """Moves the extras from `values` into the object. It calls no override, which may be replicated."""
-        part, base = self._part, self._container
+        part = self._part
+        base = self._container
         for name in self._slot_values().keys() - values.keys() - self._omitted:
             self._slots[name].__delete__(part)
         for name in self._slots.keys() & values.keys():

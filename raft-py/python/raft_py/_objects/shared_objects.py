@@ -64,7 +64,9 @@ class RestrictedNode:
     """The node as seen from inside its own state machines: only status, diagnostics and the member list."""
 
     def __init__(self, node: _native.Cluster) -> None:
-        self.status, self.explain, self._node = node.status, node.explain, node
+        self.status = node.status
+        self.explain = node.explain
+        self._node = node
 
     def request(self, method: str, path: str, *more: Any) -> Any:
         """Lists the members."""

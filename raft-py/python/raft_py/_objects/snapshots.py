@@ -35,7 +35,8 @@ class Snapshots:
     """The snapshots of one state machine."""
 
     def __init__(self, name: str, parts: Mapping[str, Any], codec: Codec) -> None:
-        self._name, self._codec = name, codec
+        self._name = name
+        self._codec = codec
         self._states = {on: ObjectState(part) for on, part in parts.items()}
         self._has_extras = any(state.has_extras for state in self._states.values())
         self.uncompared = [state.uncompared() for state in self._states.values()] + [[]] * self._has_extras
@@ -115,7 +116,8 @@ class Snapshots:
         return True
 
     def _encode(self, head: bytes, with_references: bool, values: Mapping[str, Values]) -> Pieces:
-        references, pieces = _native.References() if with_references else None, [b"[", head]
+        references = _native.References() if with_references else None
+        pieces = [b"[", head]
         for value, name in self._elements(values):
             pieces += b",", self._codec.encode(value, name, is_state=True, references=references)
         pieces.append(b"]")
@@ -136,7 +138,8 @@ class Snapshots:
 
     def restore(self, snapshot: bytes, *, keeps_unchanged: bool) -> list[int]:
         """Replaces the state. Returns the head: the log index, the version, and any cluster version."""
-        (head, stored), (_, initial) = self._decode(snapshot), self._decode(self.initial)
+        head, stored = self._decode(snapshot)
+        _, initial = self._decode(self.initial)
         numbers: list[int] = head if isinstance(head, list) else [head, 1]
         for state, values, first in zip(self._states.values(), stored, initial):
             if keeps_unchanged:

@@ -38,7 +38,9 @@ if TYPE_CHECKING:
 else:
     from typing import TypeVar
 
-    Generic, K, T = _Subscriptable, TypeVar("K"), TypeVar("T")
+    Generic = _Subscriptable
+    K = TypeVar("K")
+    T = TypeVar("T")
 
 
 def class_of(part: Any) -> type:

@@ -24,7 +24,8 @@ def is_known_to_write(kind: type, name: str) -> bool:
 
 def _reachable(kind: type, name: str) -> Iterator[Any]:
     """Returns a member of a class and those that it uses, also indirectly, and all that they override."""
-    pending, seen = [name], {name}
+    pending = [name]
+    seen = {name}
     while pending:
         current = pending.pop()
         for base in kind.__mro__:
@@ -67,7 +68,8 @@ def _members_used(member: Any) -> Iterator[str]:
 
 def _is_self(node: ast.expr, receiver: str) -> bool:
     if isinstance(node, ast.Call):
-        node, receiver = node.func, "super"
+        node = node.func
+        receiver = "super"
     return isinstance(node, ast.Name) and node.id == receiver
 
 
