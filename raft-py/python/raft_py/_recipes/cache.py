@@ -41,16 +41,20 @@ class _Updater:
     """
 
     def __init__(self, store: Store, prefix: str, model: type | None) -> None:
-        self.store, self.prefix, self.model = store, prefix, model
+        self.store = store
+        self.prefix = prefix
+        self.model = model
         self.values: dict[str, Any] = {}
         self.revision = -1
         self.is_closed = False
-        self.io, self.lock = BlockingIo(store), _threads.ProcessLock()
+        self.io = BlockingIo(store)
+        self.lock = _threads.ProcessLock()
         self.reset()
 
     def reset(self) -> None:
         """Marks the thread as not started. A forked child needs this too, because it inherits no threads."""
-        self.is_started, self.is_stale = False, True
+        self.is_started = False
+        self.is_stale = True
 
     async def start(self, io: RecipeIo) -> None:
         """Loads the values and starts the thread, once in each process."""
@@ -67,7 +71,8 @@ class _Updater:
             is_stale = True
         with self.lock.here:
             if not self.is_started:
-                self.is_started, self.is_stale = True, is_stale
+                self.is_started = True
+                self.is_stale = is_stale
                 _threads.start_thread(self._run)
 
     async def load(self, io: RecipeIo) -> None:
@@ -180,7 +185,9 @@ class _Cache(_Reads, Mapping[str, M]):
     def _start(self) -> dict[str, M]:
         run_blocking(self._updater.start(self._updater.io))
         values = self._updater.values
-        self._getitem, self._contains, self._get = values.__getitem__, values.__contains__, values.get
+        self._getitem = values.__getitem__
+        self._contains = values.__contains__
+        self._get = values.get
         return values
 
     async def _refresh(self, io: RecipeIo) -> None:
@@ -192,7 +199,8 @@ class _Cache(_Reads, Mapping[str, M]):
         def __getitem__(self, key: str, /) -> M: ...
 
     else:
-        __getitem__, __contains__ = _Reads._getitem, _Reads._contains
+        __getitem__ = _Reads._getitem
+        __contains__ = _Reads._contains
 
     @overload
     def get(self, key: str, default: None = None) -> M | None: ...

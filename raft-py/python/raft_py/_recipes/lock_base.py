@@ -71,8 +71,10 @@ class _Waiter:
     """One attempt to acquire the lock, and the resulting ownership."""
 
     def __init__(self, releases: int | None, owner: object, wake: Callable[[], object]) -> None:
-        # The calling thread or task, and how to tell it that the object may be free.
-        self.owner, self.wake = owner, wake
+        # The calling thread or task.
+        self.owner = owner
+        # Tells the owner that the object may be free.
+        self.wake = wake
         # For an attempt of `Election.run`: the object's release count when `run` began. A later `resign`
         # raises that count, and so cancels this attempt even if it came between two campaigns.
         self.releases = releases
@@ -121,7 +123,9 @@ class _Turn(OfProcess):
     _permits = 1
 
     def __init__(self, name: str, ttl: float, on_lost: Callable[[], object] | None) -> None:
-        self._name, self._ttl, self._on_lost = _checked_name(name), checked_seconds("ttl", ttl), on_lost
+        self._name = _checked_name(name)
+        self._ttl = checked_seconds("ttl", ttl)
+        self._on_lost = on_lost
         # Names the recipe in warnings.
         self._kind = type(self).__name__
         # The attempt that holds the lock, or waits for it in the cluster.
@@ -218,7 +222,8 @@ class _Turn(OfProcess):
         is_first = self._first_in_queue() is waiter
         other = self._current.get()
         if other is not None:
-            is_own, is_inherited = other.owner is waiter.owner, not other.process.is_here()
+            is_own = other.owner is waiter.owner
+            is_inherited = not other.process.is_here()
             is_lost = other.token != 0 and not other.is_holder()
             # An attempt that a forked child has inherited can always be replaced. If threads share the
             # object, the others wait until the owner of a lost lock has released it, or the owner would use
@@ -338,7 +343,8 @@ class _Turn(OfProcess):
     async def _wait_in_queue(self, waiter: _Waiter, io: RecipeIo, value: Any, deadline: Deadline) -> int:
         """Waits for the lock. Returns the fencing token, or 0 on timeout. Joins the queue again if the
         waiter's key is deleted, or its lease expires in an outage."""
-        prefix, short_leases = f"{self._name}/", 0
+        prefix = f"{self._name}/"
+        short_leases = 0
         while True:
             await recipe_algorithms.retry_during_outage(
                 io, deadline, lambda: self._revoke_retired_leases(io, deadline)
@@ -479,7 +485,8 @@ class _AsyncTurn(_Turn):
     async def _wait(self, value: Any, timeout: float | None, releases: int | None = None) -> bool:
         io = AsyncIo(self._client)
         deadline = Deadline(timeout)
-        loop, woken = asyncio.get_running_loop(), asyncio.Event()
+        loop = asyncio.get_running_loop()
+        woken = asyncio.Event()
         waiter = _Waiter(releases, self._caller(), lambda: call_in_loop(loop, woken.set))
 
         async def sleep(seconds: float) -> None:

@@ -29,7 +29,9 @@ if TYPE_CHECKING:
 
 class _Job(Generic[M]):
     def __init__(self, io: RecipeIo, claim: Claim, value: M) -> None:
-        self._io, self._claim, self._value = io, claim, value
+        self._io = io
+        self._claim = claim
+        self._value = value
         self._has_ended = self._has_tried_ack = False
 
     @property
