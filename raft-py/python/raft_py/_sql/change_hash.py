@@ -89,7 +89,8 @@ class ChangeTriggers(abc.ABC):
 
     def uninstall(self) -> None:
         """Removes the triggers, which would prevent some schema changes."""
-        self._is_installed, self._is_uncommitted = False, True
+        self._is_installed = False
+        self._is_uncommitted = True
         for (name,) in self._run("SELECT name FROM sqlite_temp_master WHERE type = 'trigger'"):
             if name.startswith(NODE_TABLE):
                 self._run(f"DROP TRIGGER temp.{name}")
@@ -124,7 +125,10 @@ class ChangeTracker(ChangeTriggers):
     def take_hash(self) -> ChangeHash:
         """Returns the hash of the changes since the last call. Their order depends on the query planner, and
         does not count."""
-        rounded, exact, first, count = 0, 0, 1, _PAGE_ROWS
+        rounded = 0
+        exact = 0
+        first = 1
+        count = _PAGE_ROWS
         while count == _PAGE_ROWS:
             ((count, rows),) = self._run(
                 f"SELECT count(*), CAST(group_concat(row, char(30)) AS BLOB) FROM temp.{_CHANGES} "
@@ -152,7 +156,8 @@ def hash_schema(run: RunSql) -> ChangeHash:
         if kind == "table" and name not in defined:
             continue
         definition = _hash_definition(sql)
-        rounded, exact = rounded + definition.rounded, exact + definition.exact
+        rounded += definition.rounded
+        exact += definition.exact
     return ChangeHash(rounded, exact)
 
 

@@ -30,5 +30,6 @@ def last_reset(previous: int, commands: Iterable[tuple[int, int]]) -> int:
     """Takes log indexes with timestamps. Returns the last index at which the time decreases, or 0."""
     found = 0
     for index, microseconds in commands:
-        found, previous = index if microseconds < previous else found, microseconds
+        found = index if microseconds < previous else found
+        previous = microseconds
     return found

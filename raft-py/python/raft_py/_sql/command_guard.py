@@ -39,7 +39,9 @@ class CommandGuard:
             raise ConfigError(f"{name}.command_timeout is {timeout!r}: it must be positive seconds, or None")
         message = f"the command exceeded the command_timeout of {name}, {timeout} s. Nothing was changed"
         self.native = _native.CommandGuard(protocol.error(BadRequestError(message)))
-        self._name, self._timeout, self._owners = name, timeout, protocol.owners
+        self._name = name
+        self._timeout = timeout
+        self._owners = protocol.owners
         self._lock = threading.Lock()
         self._thread: int | None = None
 

@@ -85,16 +85,20 @@ class Cursor:
             cursor = reader.sqlite.cursor()
             reader.cursors.add(cursor)
         cursor.row_factory = None
-        self._stream, reader.refusal = (pool, reader, cursor), ""
+        self._stream = (pool, reader, cursor)
+        reader.refusal = ""
         self._fetch(lambda: run(cursor, sql, parameters))
         return self._describe(cursor)
 
     def _describe(self, source: sqlite3.Cursor | None) -> Self:
         self._source = source
         if source is None:
-            self.description, self.lastrowid, self.rowcount = None, None, -1
+            self.description = None
+            self.lastrowid = None
+            self.rowcount = -1
         else:
-            self.description, self.lastrowid = source.description, source.lastrowid
+            self.description = source.description
+            self.lastrowid = source.lastrowid
             self.rowcount = source.rowcount
         return self
 
@@ -151,7 +155,8 @@ class Cursor:
             self._fetch()
         if not self._rows:
             raise StopIteration
-        row, factory = self._rows.popleft(), self._factory()
+        row = self._rows.popleft()
+        factory = self._factory()
         return row if factory is None else factory(self._source, row)
 
     def fetchone(self) -> Any:
@@ -175,7 +180,8 @@ class Cursor:
 
     def _take(self, count: int) -> list[Any]:
         rows: list[Any] = []
-        size, is_limited = 0, context.mode == "query"
+        size = 0
+        is_limited = context.mode == "query"
         while len(rows) < count and (self._rows or self._stream is not None):
             if not self._rows:
                 self._fetch()
@@ -196,7 +202,9 @@ class _ReadBlock:
     """A `with db:` block outside a command."""
 
     def __init__(self, pool: ReaderPool, reader: Reader, frame: FrameType) -> None:
-        self.pool, self.reader, self.thread = pool, reader, threading.get_ident()
+        self.pool = pool
+        self.reader = reader
+        self.thread = threading.get_ident()
         self.frame: FrameType | None = frame
         """Identifies the block at its end, which a generator may reach on another thread. None after it."""
 
@@ -215,7 +223,9 @@ class Connection:
         on_corruption: Callable[[], object],
         check_access: Callable[[], object] = lambda: None,
     ) -> None:
-        self._await_open, self._on_corruption, self._check_access = await_open, on_corruption, check_access
+        self._await_open = await_open
+        self._on_corruption = on_corruption
+        self._check_access = check_access
         self._writer: Writer | None = None
         self._readers: ReaderPool | None = None
         self._open_blocks: list[_ReadBlock] = []
@@ -298,7 +308,9 @@ class Connection:
         if block is None:
             raise RuntimeError("this `with db:` block was entered in another thread or task")
         self._open_blocks.remove(block)
-        pool, reader, block.frame = block.pool, block.reader, None
+        pool = block.pool
+        reader = block.reader
+        block.frame = None
         reader.blocks -= 1
         try:
             if not reader.blocks and reader in pool.readers:
@@ -325,7 +337,8 @@ class Connection:
             block.pool.share(block.reader)
             return block.pool, block.reader
         while True:
-            writer, readers = self._writer, self._readers
+            writer = self._writer
+            readers = self._readers
             if writer is not None and writer.failure is Failure.CORRUPT_FILE:
                 raise sqlite3.OperationalError(writer.failure_reason)
             if readers is not None and (acquired := readers.acquire()) is not None:
@@ -362,7 +375,8 @@ def _leave_to_parent() -> None:
     """Keeps a forked child from ever closing a connection. That would roll back the parent's transaction in
     the memory that they share."""
     for connection in list(_connections):
-        writer, readers = connection._writer, connection._readers
+        writer = connection._writer
+        readers = connection._readers
         if writer is not None:
             import ctypes
 

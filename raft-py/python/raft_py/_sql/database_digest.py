@@ -29,7 +29,8 @@ _MIN_ROWID, _MAX_ROWID = -(1 << 63), (1 << 63) - 1
 
 def digest_database(connection: sqlite3.Connection) -> int:
     """Returns 64 bits."""
-    connection.row_factory, connection.text_factory = None, str
+    connection.row_factory = None
+    connection.text_factory = str
     connection.create_function(_CHECKSUM, 1, zlib.crc32, deterministic=True)
 
     def run(sql: str, *parameters: Any) -> list[Any]:
@@ -57,7 +58,8 @@ def _pages(connection: sqlite3.Connection, table: str, rowid: str, text: str) ->
         yield from (it for (it,) in connection.execute(f"SELECT {page} FROM ({rows}) GROUP BY page"))
         return
     rows = f"SELECT {rowid} AS id, {text} AS text FROM {table} WHERE {rowid} >= ? ORDER BY 1"
-    sql, last = f"SELECT max(id), {page} FROM ({rows} LIMIT {_PAGE_ROWS})", _MIN_ROWID - 1
+    sql = f"SELECT max(id), {page} FROM ({rows} LIMIT {_PAGE_ROWS})"
+    last = _MIN_ROWID - 1
     while last < _MAX_ROWID:
         ((last, found),) = connection.execute(sql, (last + 1,)).fetchall()
         if last is None:

@@ -49,7 +49,8 @@ class DatabaseFile:
         connect: Callable[[DeterministicFunctions], sqlite3.Connection],
         connect_reader: Callable[[], sqlite3.Connection],
     ) -> None:
-        self._file, self._connect_reader = file, connect_reader
+        self._file = file
+        self._connect_reader = connect_reader
         self.failure: Failure | None = None
         """Why no statement can run. A command cannot hide this by catching the exception."""
         self.failure_reason = ""
@@ -80,7 +81,9 @@ class DatabaseFile:
         if self.failure:
             self.check()
         connection = self.sqlite
-        self._is_internal, text_factory, connection.text_factory = True, connection.text_factory, str
+        text_factory = connection.text_factory
+        self._is_internal = True
+        connection.text_factory = str
         try:
             # The comment keeps the program's statements from finding this one in the statement cache.
             return self._internal.execute(f"{sql} -- {NODE_TABLE}", parameters).fetchall()
@@ -88,7 +91,8 @@ class DatabaseFile:
             self.note_error(error)
             raise
         finally:
-            self._is_internal, connection.text_factory = False, text_factory
+            self._is_internal = False
+            connection.text_factory = text_factory
 
     def get(self, row: NodeRow) -> Any:
         """Returns a value from the node's table, or None."""
@@ -134,7 +138,8 @@ class DatabaseFile:
             return
         elif failure is not Failure.COMMAND:
             reason = f"cannot write {self._file}: {reason}. {_ADVICE[failure]}"
-        self.failure_reason, self.failure = reason, failure
+        self.failure_reason = reason
+        self.failure = failure
 
     def interrupt(self) -> None:
         """Aborts the running statement. Any thread may call this."""

@@ -37,7 +37,8 @@ _REASONS = {
 class _DirectRules(SqlRules):
     """Time and randomness are refused, and errors are the same with every version of SQLite and Python."""
 
-    has_stamp, is_compared = False, True
+    has_stamp = False
+    is_compared = True
 
     def with_details(self, portable: Exception, _sql: str, _error: Exception) -> Exception:
         return portable

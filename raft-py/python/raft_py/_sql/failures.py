@@ -61,7 +61,8 @@ def diagnose(error: Exception, file: Path, connect: Callable[[], sqlite3.Connect
 
 def find_corruption(connection: sqlite3.Connection) -> str:
     """Reads a whole file, and returns the first defect of its structure, or ""."""
-    connection.row_factory, connection.text_factory = None, str
+    connection.row_factory = None
+    connection.text_factory = str
     try:
         # SQLite checks the structure first. With more findings, a later error could hide that one.
         ((finding,),) = connection.execute("PRAGMA quick_check(1)").fetchall()

@@ -52,7 +52,8 @@ class DeterministicFunctions:
 
     def begin_command(self, recorded: FunctionResults | None) -> None:
         """Forgets the last command."""
-        self._write_stamp, self._has_read_clock = None, False
+        self._write_stamp = None
+        self._has_read_clock = False
         self.program.reset(recorded)
 
     def declare_missing(self, connection: sqlite3.Connection, name: str) -> None:

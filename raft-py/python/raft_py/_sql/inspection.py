@@ -20,7 +20,8 @@ from raft_py._sql.readers import Reader, ReaderPool
 from raft_py._sql.rules import NODE_TABLE
 
 # The characters of a cell, and of all cells of a row.
-_CELL_LENGTH, _ROW_LENGTH = 1000, 20_000
+_CELL_LENGTH = 1000
+_ROW_LENGTH = 20_000
 _MAX_VALUE_BYTES = 64 << 20
 # Seconds between two checks of a running statement. A sort writes a few MB meanwhile.
 _CHECK_INTERVAL = 0.01
@@ -61,8 +62,10 @@ def read_rows(
 def _restricted(pool: ReaderPool, reader: Reader, seconds: float) -> Iterator[sqlite3.Cursor]:
     """Returns a cursor whose statement is limited in time and disk space."""
     reader.begin()  # It is never committed.
-    sqlite, is_done = reader.sqlite, threading.Event()
-    sqlite.row_factory, sqlite.text_factory = None, lambda data: data.decode(errors="replace")
+    sqlite = reader.sqlite
+    is_done = threading.Event()
+    sqlite.row_factory = None
+    sqlite.text_factory = lambda data: data.decode(errors="replace")
     if sys.version_info >= (3, 11):
         sqlite.setlimit(sqlite3.SQLITE_LIMIT_LENGTH, _MAX_VALUE_BYTES)
 

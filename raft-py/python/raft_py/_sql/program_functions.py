@@ -29,7 +29,8 @@ class ProgramFunctions:
 
     def reset(self, recorded: FunctionResults | None = None) -> None:
         """Begins a command: with the leader's results on a replica, and without on the leader."""
-        self._is_replay, self._calls = recorded is not None, 0
+        self._is_replay = recorded is not None
+        self._calls = 0
         self.results = recorded or {}
         for results in self.results.values():
             results.reverse()

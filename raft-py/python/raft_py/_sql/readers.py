@@ -102,7 +102,8 @@ class ReaderPool:
 
     def __init__(self, connect: Callable[[bool], sqlite3.Connection], folder: Path) -> None:
         """`connect` is told whether the connection is for inspection. `folder` contains the file."""
-        self._connect, self.folder = connect, folder
+        self._connect = connect
+        self.folder = folder
         # Reentrant, because the garbage collector may release a reader at any time.
         self._lock = threading.RLock()
         self._idle: list[Reader] = []

@@ -224,7 +224,8 @@ def _constant_expressions(stripped: str) -> Iterator[tuple[int, int]]:
 
 
 def _end_of_parenthesis(stripped: str, inside: int) -> int:
-    end, depth = inside, 1
+    end = inside
+    depth = 1
     while end < len(stripped) and depth:
         depth += (stripped[end] == "(") - (stripped[end] == ")")
         end += 1

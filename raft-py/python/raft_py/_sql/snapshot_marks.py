@@ -19,7 +19,8 @@ class SnapshotMarks:
     def __init__(self, writer: Writer) -> None:
         """Reads the list. It is void unless it has the file's mark: earlier releases do not update it."""
         self._writer = writer
-        last, saved = writer.get(NodeRow.MARK), (writer.get(NodeRow.MARKS) or "").split("\n")
+        last = writer.get(NodeRow.MARK)
+        saved = (writer.get(NodeRow.MARKS) or "").split("\n")
         self._saved: list[str] = saved[: saved.index(last) + 1] if last in saved else [last] if last else []
 
     def add(self, mark: str) -> None:

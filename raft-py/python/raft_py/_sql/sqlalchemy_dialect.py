@@ -61,7 +61,8 @@ class _DriverConnection:
 class _DriverCursor(Cursor):
     def __init__(self, driver: _DriverConnection) -> None:
         super().__init__(driver.db)
-        self._driver, self.row_factory = driver, None
+        self._driver = driver
+        self.row_factory = None
 
     def _run(self, run: Callable[..., object], sql: str, parameters: Any) -> Self:
         if classify(sql).is_write:

@@ -33,7 +33,9 @@ class _StandaloneBinding(NodeBinding):
     def __init__(self, host: DatabaseHost) -> None:
         Binding.__init__(self, host.protocol, None, "", host.version)
         self.node = lambda: None  # type: ignore[assignment]
-        self.host, self._lock, self.is_prepared = host, threading.Lock(), True
+        self.host = host
+        self._lock = threading.Lock()
+        self.is_prepared = True
 
     def route(self) -> tuple[Binding, Any]:
         return self, self
@@ -48,7 +50,8 @@ class _StandaloneBinding(NodeBinding):
     def apply(self, command: bytes, *, is_upgrade: bool) -> bytes:
         """Prepares and commits a command, and returns its result."""
         with self._lock:
-            index, response = self.host.index + 1, b""
+            index = self.host.index + 1
+            response = b""
             for step in (Step.PREPARE_STATEMENTS, Step.COMMIT):
                 request = ReplicaRequest(index, step, is_upgrade, response, command)
                 (response,) = self.host.apply([(index, request.encode())])

@@ -35,7 +35,8 @@ def prepare(host: DatabaseHost, request: ReplicaRequest, stamp: CommandStamp) ->
     Raises:
         Unrecordable: it was rolled back, and needs a level 5 record.
     """
-    writer, rules = host.writer, host.writer.rules(StatementRules)
+    writer = host.writer
+    rules = host.writer.rules(StatementRules)
     host.enter(request, stamp)
     try:
         with writer.command(rules):
@@ -57,7 +58,8 @@ def prepare(host: DatabaseHost, request: ReplicaRequest, stamp: CommandStamp) ->
 
 def replay(host: DatabaseHost, request: ReplicaRequest, record: StatementRecord) -> bytes:
     """Applies the record of a successful command, and returns its result. Fails the object if it cannot."""
-    writer, rules = host.writer, host.writer.rules(StatementRules)
+    writer = host.writer
+    rules = host.writer.rules(StatementRules)
     host.enter(request, CommandStamp(record.microseconds, record.seed))
     steps, results = record.decode_steps()
     try:
@@ -79,7 +81,9 @@ def replay_together(
 ) -> bool:
     """Applies the records of several commands under one savepoint, and compares the sum of their hashes.
     Returns False if it has changed nothing: `replay` must then apply each one, and finds any that differs."""
-    writer, rules, seed = host.writer, host.writer.rules(StatementRules), host.schema_seed()
+    writer = host.writer
+    rules = host.writer.rules(StatementRules)
+    seed = host.schema_seed()
     applied = [(request, record) for request, record in zip(requests, records) if record.is_applied]
     batch = [(request, record) for request, record in applied if isinstance(record, StatementRecord)]
     size = sum(len(record.steps) + len(record.blobs) for _, record in batch)

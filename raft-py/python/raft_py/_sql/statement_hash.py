@@ -65,10 +65,12 @@ class StatementHasher(ChangeTriggers):
 
     def begin_command(self) -> None:
         """Starts another hash. The triggers must be installed."""
-        self._sum, self.has_changed_schema = 0, False
+        self._sum = 0
+        self.has_changed_schema = False
         if self._has_rolled_back or self._hashed_rows >= _PAGE_ROWS:
             self._run(f"DELETE FROM temp.{_ROWS}")
-            self._hashed_rows, self._has_rolled_back = 0, False
+            self._hashed_rows = 0
+            self._has_rolled_back = False
 
     def on_rollback(self) -> None:
         """Notes a rollback of the transaction or of a savepoint."""
@@ -88,7 +90,8 @@ class StatementHasher(ChangeTriggers):
             shadow_prefixes = tuple(f"{table}_" for table in targets & self._virtual)
             tables = {table for table in tables if table in targets or table.startswith(shadow_prefixes)}
         for table in sorted(tables):
-            self._is_installed, self._is_uncommitted = False, True
+            self._is_installed = False
+            self._is_uncommitted = True
             self._track_table(table)
             self._refuse_now(table)
             self._untracked.remove(table)
@@ -132,7 +135,8 @@ class StatementHasher(ChangeTriggers):
         """Adds a table whose row IDs count from 1, and returns its size. Fetching the rows one by one would
         wait for the GIL each time."""
         sql = f"SELECT CAST(group_concat({text}, ';') AS BLOB) FROM {table} WHERE {rowid} BETWEEN ? AND ?"
-        end, count = skip, _PAGE_ROWS
+        end = skip
+        count = _PAGE_ROWS
         while count == _PAGE_ROWS and (page := self._run(sql, end + 1, end + _PAGE_ROWS)[0][0]):
             checksums = list(map(zlib.crc32, page.split(b";")))
             # Squares, because a CRC is linear: a plain sum can miss two rows that have swapped a value.
@@ -144,10 +148,13 @@ class StatementHasher(ChangeTriggers):
     def _create_triggers(self) -> None:
         self._run(f"CREATE TEMP TABLE IF NOT EXISTS {_ROWS} (row)")
         self._run(f"CREATE TEMP TABLE IF NOT EXISTS {_BOXES} (tree, id)")
-        self._final_queries, self._trigger_count, self._has_rtree = [], 0, False
+        self._final_queries = []
+        self._trigger_count = 0
+        self._has_rtree = False
         tables = self._run("SELECT name, rootpage, sql FROM sqlite_master WHERE type = 'table'")
         self._reads_counters = None
-        self._untracked, self._analyzed = set(), set()
+        self._untracked = set()
+        self._analyzed = set()
         self._virtual = {table for table, root, _ in tables if not root}
         self._unknown_modules = set(self._virtual)
         skipped = {NODE_TABLE}
@@ -178,7 +185,8 @@ class StatementHasher(ChangeTriggers):
                 raise
 
     def _track_table(self, table: str) -> None:
-        columns, rowid = self._columns(table), rowid_name(self._run, table)
+        columns = self._columns(table)
+        rowid = rowid_name(self._run, table)
         for event, rows in (("INSERT", ["new"]), ("UPDATE", ["old", "new"]), ("DELETE", ["old"])):
             values = [f"{rows[-1]}.{column}" for column in columns]
             if not rowid and event == "UPDATE":
@@ -189,7 +197,8 @@ class StatementHasher(ChangeTriggers):
 
     def _track_rtree(self, table: str) -> None:
         """Notes the IDs of changed entries, but not of those that only move to another page."""
-        ids, tree = f"{table}_rowid", zlib.crc32(table.encode())
+        ids = f"{table}_rowid"
+        tree = zlib.crc32(table.encode())
         is_new = f"NOT EXISTS (SELECT 1 FROM {quote_name(ids)} WHERE rowid = new.rowid)"
         for event, row, when in (
             ("BEFORE INSERT", "new", is_new),

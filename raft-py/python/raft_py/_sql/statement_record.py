@@ -100,7 +100,8 @@ class StepEncoder:
 
     def clear(self) -> None:
         """Begins another record."""
-        self.steps, self.blobs = bytearray(), bytearray()
+        self.steps = bytearray()
+        self.blobs = bytearray()
         self._texts: dict[str, int] = {}
 
     def add_statement(self, sql: str, rows: list[Any], *, may_fail: bool) -> None:

@@ -28,7 +28,8 @@ class StatementRecorder:
     def __init__(self, functions: ProgramFunctions, has_started: Callable[[str, Exception], bool]) -> None:
         """`has_started` tells whether a statement failed after it began to run. Replicas must then run it
         too: OR FAIL keeps rows, and other failures change `last_insert_rowid()`."""
-        self._functions, self._has_started = functions, has_started
+        self._functions = functions
+        self._has_started = has_started
         self._encoder = StepEncoder()
         self.clear()
 

@@ -26,7 +26,8 @@ class StatementRules(SqlRules):
 
     def __init__(self, writer: Writer) -> None:
         super().__init__(writer)
-        self._functions, self._is_recording = writer.functions, False
+        self._functions = writer.functions
+        self._is_recording = False
         self.hasher = self.triggers = StatementHasher(writer.sqlite, writer.run_internal, writer.find_targets)
         self.recorder = StatementRecorder(self._functions.program, self._has_started)
         self.can_record_deferral: Callable[[], bool] = lambda: True
@@ -60,11 +61,13 @@ class StatementRules(SqlRules):
         try:
             return (self._write if program.is_writing else super().run)(cursor, run, sql, parameters)
         finally:
-            program.is_writing, self._functions.must_be_constant = was_writing, False
+            program.is_writing = was_writing
+            self._functions.must_be_constant = False
 
     def _write(self, cursor: sqlite3.Cursor, run: Callable[..., Any], sql: str, parameters: Any) -> list[Any]:
         """Runs a statement that belongs to a statement record, on the leader or a replica."""
-        kind, hasher = classify(sql), self.hasher
+        kind = classify(sql)
+        hasher = self.hasher
         self._update_triggers(sql)
         self._functions.must_be_constant = kind.must_be_constant
         if kind.verb == "rollback":
@@ -118,8 +121,10 @@ class StatementRules(SqlRules):
     def replay_plain_change(self, sql: str, rows: list[Any]) -> None:
         """Like `replay`, but faster. It neither translates errors nor declares missing functions."""
         self.hasher.track(sql)
-        cursor, program = self.writer.sqlite.cursor(), self._functions.program
-        cursor.row_factory, program.is_writing = None, True
+        cursor = self.writer.sqlite.cursor()
+        program = self._functions.program
+        cursor.row_factory = None
+        program.is_writing = True
         try:
             if len(rows) > 1 and classify(sql).is_bulk:
                 cursor.executemany(sql, rows)

@@ -146,7 +146,8 @@ class Writer(DatabaseFile):
         """Runs a statement of the program. Returns its rows as tuples, and its closed cursor, if any."""
         if self._is_migrating and is_transaction_control(sql):
             return [], None
-        self.statement, self.statement_count = sql, self.statement_count + 1
+        self.statement = sql
+        self.statement_count += 1
         self._check_transaction()
         rules = self._rules
         can_defer = classify(sql).defers_keys and rules.can_defer_keys()
@@ -200,7 +201,8 @@ class Writer(DatabaseFile):
         except SQLITE_ERRORS:
             pass
         finally:
-            self._targets, self._refusal = None, ""
+            self._targets = None
+            self._refusal = ""
         return None
 
     def compiles(self, sql: str) -> bool:
@@ -229,7 +231,8 @@ class Writer(DatabaseFile):
         is_local = action == sqlite3.SQLITE_PRAGMA and is_local_read(first or "", second)
         if is_local and rules.allows_local_reads():
             return sqlite3.SQLITE_OK
-        has_stamp, is_compared = rules.has_stamp, rules.is_compared
+        has_stamp = rules.has_stamp
+        is_compared = rules.is_compared
         refusal = refused_action(
             action, first, second, schema, is_command=True, has_stamp=has_stamp, is_compared=is_compared
         )
@@ -276,14 +279,17 @@ class Writer(DatabaseFile):
         if self._triggers and self._triggers is not rules.triggers:
             self._triggers.uninstall()
             self._triggers.on_rollback()  # They are not notified of later ones.
-        self._rules, self._triggers = rules, rules.triggers or self._triggers
-        self.failed_statement, self.statement_count = "", 0
+        self._rules = rules
+        self._triggers = rules.triggers or self._triggers
+        self.failed_statement = ""
+        self.statement_count = 0
         self.functions.begin_command(recorded)
         rules.begin_command(recorded)
         self.run_internal(f"SAVEPOINT {NODE_TABLE}")
         # Otherwise `lastrowid` and `changes()` reflect earlier commands, but not after a restart.
         self.put(NodeRow.SCRATCH, None)
-        self.command_thread, keep = threading.get_ident(), False
+        self.command_thread = threading.get_ident()
+        keep = False
         try:
             yield
             if self.transaction_owner is not None:
