@@ -113,7 +113,8 @@ def _require_equal(given: Any, loaded: Any, place: str) -> None:
     """Compares field by field, because `==` may compare identities or private attributes. The error shows no
     values, which may be secrets."""
     if _is_model(type(given)) and _unparameterized(given) is _unparameterized(loaded):
-        given, loaded = _fields(given), _fields(loaded)
+        given = _fields(given)
+        loaded = _fields(loaded)
     if isinstance(given, dict) and isinstance(loaded, dict) and given.keys() == loaded.keys():
         for name, part in given.items():
             _require_equal(part, loaded[name], f"{place}.{name}")
@@ -160,7 +161,8 @@ def load(model: Any, key: str, value: Any) -> Any:
 
 
 def _convert(hint: Any, value: Any) -> Any:
-    kind, arguments = get_origin(hint) or hint, get_args(hint)
+    kind = get_origin(hint) or hint
+    arguments = get_args(hint)
     if kind in _UNIONS:
         return _convert_union(arguments, value)
     if is_pydantic(kind):
@@ -179,7 +181,8 @@ def _convert(hint: Any, value: Any) -> Any:
 
 def _with_validation_aliases(hint: Any, value: Any) -> Any:
     """Renames the fields that pydantic writes under one name, but reads under another."""
-    kind, arguments = get_origin(hint) or hint, [it for it in get_args(hint) if it not in (type(None), ...)]
+    kind = get_origin(hint) or hint
+    arguments = [it for it in get_args(hint) if it not in (type(None), ...)]
     if kind in _UNIONS:
         return _with_validation_aliases(arguments[0], value) if len(arguments) == 1 else value
     if isinstance(value, list) and len(arguments) == 1:
@@ -190,7 +193,8 @@ def _with_validation_aliases(hint: Any, value: Any) -> Any:
         return value
     renamed = dict(value)
     for name, field in kind.model_fields.items():
-        written, alias = field.serialization_alias or name, field.validation_alias or name
+        written = field.serialization_alias or name
+        alias = field.validation_alias or name
         accepted = [it for it in getattr(alias, "choices", [alias]) if isinstance(it, str)]
         if written in value:
             read = accepted[0] if accepted and value.keys().isdisjoint(accepted) else written
@@ -201,7 +205,8 @@ def _with_validation_aliases(hint: Any, value: Any) -> Any:
 
 def _count_unknown_fields(hint: Any, value: Any) -> int:
     """Counts the fields that a dataclass would ignore, also in nested values."""
-    kind, arguments = get_origin(hint) or hint, get_args(hint)
+    kind = get_origin(hint) or hint
+    arguments = get_args(hint)
     if kind in _UNIONS:
         return min(_count_unknown_fields(it, value) for it in arguments if it is not type(None))
     if isinstance(value, dict) and dataclasses.is_dataclass(kind):

@@ -42,7 +42,8 @@ class RaftChannelLayer:
             raise ConfigError(
                 f"RaftChannelLayer has no option {', '.join(others)}: its options are location and prefix"
             )
-        self._location, self._key = location, checked_prefix(prefix) + "message"
+        self._location = location
+        self._key = checked_prefix(prefix) + "message"
         self._subscribers: dict[asyncio.AbstractEventLoop, Subscriber] = {}
         self._outage_until = 0.0
         """Until this time, `group_discard` assumes that the cluster is still unavailable."""

@@ -217,7 +217,8 @@ class Database(OnDisk):
         return connection
 
     def _raft_connect_reader(self, file: Path, is_for_inspection: bool = False) -> sqlite3.Connection:
-        connection, fixed = connect_read_only(file), _INSPECTION_PRAGMAS if is_for_inspection else {}
+        connection = connect_read_only(file)
+        fixed = _INSPECTION_PRAGMAS if is_for_inspection else {}
         try:
             connection.execute("PRAGMA foreign_keys = ON").close()  # A read of the pragma must not mislead.
             for pragma, value in fixed.items():

@@ -46,7 +46,8 @@ class RaftCache(BaseCache):
     def __init__(self, location: object, params: dict[str, Any]) -> None:
         super().__init__(params)
         options = dict(params.get("OPTIONS") or {})
-        prefix, max_bytes = options.pop("PREFIX", "django-cache/"), options.pop("MAX_BYTES", None)
+        prefix = options.pop("PREFIX", "django-cache/")
+        max_bytes = options.pop("MAX_BYTES", None)
         self._ignores_outages = bool(options.pop("IGNORE_EXCEPTIONS", False))
         local_reads = options.pop("LOCAL_READS", False)
         if options:
@@ -55,7 +56,8 @@ class RaftCache(BaseCache):
                 "LOCAL_READS and IGNORE_EXCEPTIONS"
             )
         try:
-            self._location, self._prefix = location, checked_prefix(prefix)
+            self._location = location
+            self._prefix = checked_prefix(prefix)
             self._max_bytes = checked_max_bytes("MAX_BYTES", max_bytes)
             self._local_reads = checked_flag("LOCAL_READS", local_reads)
         except ConfigError as error:
@@ -98,7 +100,8 @@ class RaftCache(BaseCache):
         return not any(str(key).startswith(prefixes) for key in keys)
 
     async def _get(self, mode: Mode, key: Any, default: Any, version: int | None) -> Any:
-        name, local = self._name(key, version), self._is_local([key])
+        name = self._name(key, version)
+        local = self._is_local([key])
         return await self._call(
             mode, lambda cache: cache.get(name, default, local=local), default, _is_session(key)
         )
@@ -111,7 +114,8 @@ class RaftCache(BaseCache):
 
     async def _set(self, mode: Mode, key: Any, value: Any, timeout: Any, version: int | None) -> None:
         if _is_session(key):
-            name, seconds = self._name(key, version), self._seconds(timeout)
+            name = self._name(key, version)
+            seconds = self._seconds(timeout)
             await self._call(mode, lambda cache: cache.set_or_raise(name, value, seconds), None, True)
         else:
             await self._set_many(mode, {key: value}, timeout, version)
@@ -120,17 +124,21 @@ class RaftCache(BaseCache):
         self, mode: Mode, data: Mapping[Any, Any], timeout: Any, version: int | None
     ) -> list[Any]:
         by_name = {self._name(key, version): key for key in data}
-        values, seconds = {name: data[key] for name, key in by_name.items()}, self._seconds(timeout)
+        values = {name: data[key] for name, key in by_name.items()}
+        seconds = self._seconds(timeout)
         failed = await self._call(mode, lambda cache: cache.set_many(values, seconds), by_name, False)
         return [by_name[name] for name in failed]
 
     async def _add(self, mode: Mode, key: Any, value: Any, timeout: Any, version: int | None) -> bool:
-        name, seconds, is_session = self._name(key, version), self._seconds(timeout), _is_session(key)
+        name = self._name(key, version)
+        seconds = self._seconds(timeout)
+        is_session = _is_session(key)
         add = partial(SharedCache.add, name=name, value=value, timeout=seconds, must_fit=is_session)
         return bool(await self._call(mode, add, False, is_session))
 
     async def _touch(self, mode: Mode, key: Any, timeout: Any, version: int | None) -> bool:
-        name, seconds = self._name(key, version), self._seconds(timeout)
+        name = self._name(key, version)
+        seconds = self._seconds(timeout)
         return bool(await self._call(mode, lambda cache: cache.touch(name, seconds), False, _is_session(key)))
 
     async def _incr(self, mode: Mode, key: Any, delta: Any, version: int | None) -> Any:
@@ -142,8 +150,9 @@ class RaftCache(BaseCache):
         return await self._call(mode, increment, None, False)
 
     async def _delete(self, mode: Mode, key: Any, version: int | None) -> bool:
+        name = self._name(key, version)
         # Even the cached copy of a session in the database would keep its user logged in.
-        name, is_logout = self._name(key, version), str(key).startswith(cache_sessions.KEY_PREFIX)
+        is_logout = str(key).startswith(cache_sessions.KEY_PREFIX)
         return bool(await self._call(mode, lambda cache: cache.delete(name), False, is_logout))
 
     async def _delete_many(self, mode: Mode, keys: Iterable[Any], version: int | None) -> None:
@@ -253,7 +262,8 @@ class RaftCache(BaseCache):
         thread_local: bool = True,
     ) -> CacheLock:
         """Returns a lock, as in django-redis. `IGNORE_EXCEPTIONS` does not apply to it."""
-        store, name = CacheConnection(self._location, Mode.BLOCKING), self._name(key, version)
+        store = CacheConnection(self._location, Mode.BLOCKING)
+        name = self._name(key, version)
         stored_at = cache_entries.key_of(self._prefix, name)
         return CacheLock(store, stored_at, name, timeout, sleep, blocking, blocking_timeout, thread_local)
 

@@ -56,8 +56,11 @@ class RaftCache(BaseCache):
                 "prefix, max_bytes, must_fit and local_reads"
             )
         super().__init__(default_timeout)
-        self._location, self._prefix, self.key_prefix = location, checked_prefix(prefix), key_prefix or ""
-        self._max_bytes, self._must_fit = checked_max_bytes("max_bytes", max_bytes), must_fit
+        self._location = location
+        self._prefix = checked_prefix(prefix)
+        self.key_prefix = key_prefix or ""
+        self._max_bytes = checked_max_bytes("max_bytes", max_bytes)
+        self._must_fit = must_fit
         self._local_reads = checked_flag("local_reads", local_reads)
 
     @classmethod

@@ -33,7 +33,8 @@ class _Settings:
                 "It uses the timeout of its node or client"
             )
         super().__init__(uri, wrap_exceptions=wrap_exceptions)  # type: ignore[call-arg]
-        self._location, self._prefix = location_in(uri), checked_prefix(prefix)
+        self._location = location_in(uri)
+        self._prefix = checked_prefix(prefix)
 
     # The module that creates the storage may be the one that has the node.
     @cached_property

@@ -151,7 +151,8 @@ class _Semaphore(_Named, Generic[_Permit]):
     join the same wait queue, in which the first `permits` contenders are holders."""
 
     def __init__(self, permits: int, new_lock: Callable[[], _Permit]) -> None:
-        self._name, self._permits = new_lock().name, checked_count("permits", permits)
+        self._name = new_lock().name
+        self._permits = checked_count("permits", permits)
         self._new_lock: Callable[[], _Permit] = new_lock
         # The acquired permits, each with the process ID and the thread or task that acquired it. Threads
         # share this without a mutex, because each dictionary operation is atomic.
@@ -159,7 +160,8 @@ class _Semaphore(_Named, Generic[_Permit]):
 
     def _new_permit(self) -> _Permit:
         permit = self._new_lock()
-        permit._permits, permit._kind = self._permits, type(self).__name__
+        permit._permits = self._permits
+        permit._kind = type(self).__name__
         return permit
 
     def _remember(self, permit: _Permit) -> _Permit:
@@ -273,7 +275,8 @@ class Election(_BlockingTurn):
         """
         if inspect.iscoroutinefunction(work):
             raise TypeError(_ASYNC_WORK)
-        releases, pause = self._releases, 0.0
+        releases = self._releases
+        pause = 0.0
         while True:
             BlockingIo(self._client, lambda: self._releases == releases).sleep(pause)
             self._wait(value, None, releases)
@@ -320,7 +323,8 @@ class AsyncElection(_AsyncTurn):
     async def run(self, work: Callable[[Self], Awaitable[T]], value: Any = None) -> T:
         """As `Election.run`, but cancels `work` as soon as this object no longer leads. After `resign`, this
         raises CallInterruptedError."""
-        releases, pause = self._releases, 0.0
+        releases = self._releases
+        pause = 0.0
         while True:
             await self._unless_released(asyncio.sleep(pause))
             await self._wait(value, None, releases)
@@ -377,7 +381,8 @@ class Counter(_Named):
     """An atomic counter, stored in the key `name`."""
 
     def __init__(self, client: Store, name: str) -> None:
-        self._client, self._name = client, name
+        self._client = client
+        self._name = name
 
     def add(self, by: int = 1) -> int:
         """Adds to the number, and returns the new one. No two calls with a positive `by` return the same."""
@@ -392,7 +397,8 @@ class AsyncCounter(_Named):
     """A `Counter` for asyncio."""
 
     def __init__(self, client: AsyncStore | Store, name: str) -> None:
-        self._client, self._name = client, name
+        self._client = client
+        self._name = name
 
     async def add(self, by: int = 1) -> int:
         """As `Counter.add`."""
@@ -409,7 +415,8 @@ class _Meeting(_Named):
     _ttl: float
 
     async def _wait_at_barrier(self, io: RecipeIo, timeout: float | None) -> int:
-        lease, deadline = ManagedLease(self._ttl), Deadline(timeout)
+        lease = ManagedLease(self._ttl)
+        deadline = Deadline(timeout)
         try:
             return await recipe_algorithms.wait_at_barrier(
                 io, lease, f"{self._name}/", self._parties, deadline
@@ -430,7 +437,10 @@ class Barrier(_Meeting):
             parties: how many must arrive.
             ttl: seconds until a dead process stops counting as arrived.
         """
-        self._client, self._name, self._parties, self._ttl = client, name, parties, ttl
+        self._client = client
+        self._name = name
+        self._parties = parties
+        self._ttl = ttl
 
     def wait(self, timeout: float | None = None) -> int:
         """Waits for the others, also through outages of the cluster. Returns the arrival index, from 0 to
@@ -450,7 +460,10 @@ class AsyncBarrier(_Meeting):
     """A `Barrier` for asyncio."""
 
     def __init__(self, client: AsyncStore | Store, name: str, parties: int, ttl: float = 10) -> None:
-        self._client, self._name, self._parties, self._ttl = client, name, parties, ttl
+        self._client = client
+        self._name = name
+        self._parties = parties
+        self._ttl = ttl
 
     async def wait(self, timeout: float | None = None) -> int:
         """As `Barrier.wait`."""

@@ -127,7 +127,8 @@ class _SimulatedHost:
         host.is_simulated = host.protocol.codec.is_strict = True
         host.simulated_records = records
         host.protocol.result_codec.is_strict = host.protocol.state_codec.is_strict = True
-        self._host, self._results = host, results
+        self._host = host
+        self._results = results
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self._host, name)
@@ -205,7 +206,8 @@ class RaftCluster(Generic[T]):
         object can see a partly migrated state."""
         for node in self.nodes:
             node.start()
-        end, statuses = time.monotonic() + _BOOTSTRAP_TIMEOUT, []
+        end = time.monotonic() + _BOOTSTRAP_TIMEOUT
+        statuses = []
         for node in self.nodes:
             while not (status := node.status())["readiness"]["complete"] and time.monotonic() < end:
                 time.sleep(0.01)
