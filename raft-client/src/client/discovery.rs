@@ -96,7 +96,8 @@ impl Endpoints {
             let endpoints = Arc::clone(self);
             self.background.spawn(async move { endpoints.check_local_node().await });
         }
-        let (began, retry) = (Instant::now(), RetryState::new(self, DISCOVERY_INTERVAL));
+        let began = Instant::now();
+        let retry = RetryState::new(self, DISCOVERY_INTERVAL);
         let outcome = self.call(&ApiRequest::report("/api/status"), &retry).await;
         let Ok(CallOutcome::Response(response)) = outcome else { return };
         if let Some(local) = self.local.get() {
@@ -114,7 +115,8 @@ impl Endpoints {
     /// Asks the node on this host for its status, so that no read has to discover that it is unavailable.
     async fn check_local_node(&self) {
         let Some(local) = self.local.get() else { return };
-        let (endpoint, request) = (&self.given[LocalEndpoint::POSITION], ApiRequest::report("/api/status"));
+        let endpoint = &self.given[LocalEndpoint::POSITION];
+        let request = ApiRequest::report("/api/status");
         let status = send_once(endpoint, &request, DISCOVERY_INTERVAL).await.and_then(|it| wire::report(&it));
         local.record_status(status.ok().as_ref());
     }

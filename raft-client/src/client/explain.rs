@@ -106,7 +106,8 @@ impl Client {
         documents: &mut BTreeMap<String, Value>,
     ) -> Vec<NodeView> {
         let requests = addresses.iter().map(|&address| {
-            let (client, endpoint) = (self.clone(), address.to_owned());
+            let client = self.clone();
+            let endpoint = address.to_owned();
             async move { (client.report_of_member::<Value>(&endpoint, "/api/status").await, endpoint) }
         });
         let views = spawn_all(requests.collect()).await.into_iter().map(|(response, endpoint)| {

@@ -105,7 +105,8 @@ impl FailoverCall<'_> {
         }
         // After a read that is late, fails or is cancelled, the next ones go to the leader.
         let bypass_on_drop = CallOnDrop(Some(|| local.record_failure()));
-        let (began, delay) = (Instant::now(), local.hedge_delay());
+        let began = Instant::now();
+        let delay = local.hedge_delay();
         let done = self.hedge_after(delay).await;
         if began.elapsed() < delay && !self.retry.left().is_zero() {
             std::mem::forget(bypass_on_drop);

@@ -41,7 +41,8 @@ impl Client {
     #[doc(hidden)]
     pub async fn object_snapshot(&self, name: &str, node: &str) -> Result<(u64, Vec<u8>), ClientError> {
         let mut backup = self.only_member(node).await?.with_consistency(Consistency::Stale).backup().await?;
-        let (mut reader, mut found) = (Reader::new(node.to_owned()), SnapshotObjects::default());
+        let mut reader = Reader::new(node.to_owned());
+        let mut found = SnapshotObjects::default();
         let mut state = Vec::new();
         while let Some(part) = backup.next().await? {
             reader.feed(part);

@@ -282,8 +282,8 @@ impl Client {
     /// # Errors
     /// `InvalidInput` if the client has no such endpoint.
     pub fn only(&self, endpoint: &str) -> Result<Client, ClientError> {
-        let (only, connector) =
-            (self.known(endpoint)?.unconnected(), self.shared.endpoints.connector.clone());
+        let only = self.known(endpoint)?.unconnected();
+        let connector = self.shared.endpoints.connector.clone();
         Ok(Client { shared: Shared::new(vec![only], connector, Vec::new(), self.timeout), ..self.clone() })
     }
 

@@ -115,7 +115,8 @@ impl RetryState {
 
     /// Starts with the failures of an earlier call, in case this one has too little time to learn its own.
     pub(super) fn inherit_failures(&self, earlier: &RetryState) {
-        let (mut log, known) = (self.log.lock(), earlier.log.lock());
+        let mut log = self.log.lock();
+        let known = earlier.log.lock();
         log.rejection.clone_from(&known.rejection);
         for (position, (own, other)) in std::iter::zip(&self.endpoints, &earlier.endpoints).enumerate() {
             if Arc::ptr_eq(own, other) {

@@ -75,7 +75,8 @@ impl Sessions {
             let (mut report, mut failure) = oneshot::channel();
             let has_capacity = |(): &()| self.open.lock().iter().any(|it| it.state.lock().has_capacity());
             let opening = self.opening.get(has_capacity, |done| {
-                let (sessions, opening) = (Arc::clone(&self.open), open(name.clone()));
+                let sessions = Arc::clone(&self.open);
+                let opening = open(name.clone());
                 background.spawn(async move {
                     let opened = tokio::select! {
                         opened = opening => opened,

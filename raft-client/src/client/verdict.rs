@@ -277,7 +277,9 @@ impl Verdict {
 
 impl fmt::Display for Verdict {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (available, voters, quorum) = (self.available.len(), self.voters.len(), self.quorum);
+        let available = self.available.len();
+        let voters = self.voters.len();
+        let quorum = self.quorum;
         match &self.leader_id {
             _ if voters == 0 => return f.write_str("No member of a cluster responded."),
             Some(leader) if self.has_quorum => write!(f, "{leader} leads with a quorum.")?,

@@ -345,7 +345,8 @@ impl WatchState {
         end: Instant,
         last: &mut Option<ClientError>,
     ) -> Result<bool, ClientError> {
-        let (count, first) = (endpoints.len(), self.next % endpoints.len());
+        let count = endpoints.len();
+        let first = self.next % endpoints.len();
         let works = |position: &usize| endpoints[position % count].watches.recent_failure().is_none();
         self.next = (first..first + count).find(works).unwrap_or(first);
         for _ in 0..count {

@@ -285,7 +285,8 @@ impl BufferedStream {
     ) -> BufferedStream {
         let buffer = Arc::new(Mutex::new(Buffer::default()));
         let window = stream.flow_control().clone();
-        let (filled, source) = (Arc::clone(&buffer), Arc::downgrade(&connection));
+        let filled = Arc::clone(&buffer);
+        let source = Arc::downgrade(&connection);
         let task = tokio::spawn(async move {
             loop {
                 let frame = stream.data().await;

@@ -147,7 +147,9 @@ impl Revocations {
     where
         F: Future<Output = Result<u64, Failure>>,
     {
-        let (leases, revoke, deadline) = (&self.0, &revoke, Instant::now() + limit);
+        let leases = &self.0;
+        let revoke = &revoke;
+        let deadline = Instant::now() + limit;
         let timed_out = move || {
             let message = format!("not all leases were revoked within {limit:?}: the rest will expire");
             Failure::new(FailureCode::OutcomeUnknown, message)

@@ -117,7 +117,8 @@ impl Lease {
     /// Grants the lease, and relies on it from now on.
     #[doc(hidden)]
     pub async fn start(&self) -> Result<(), Failure> {
-        let (store, ttl) = (self.store(), self.kept().ttl());
+        let store = self.store();
+        let ttl = self.kept().ttl();
         self.grant(store.timeout()).await?;
         let expired = || {
             let message = format!("the lease of {ttl:?} ended before it could be used: use a longer TTL");
@@ -278,7 +279,8 @@ impl Shared {
         timeout: Duration,
         report: oneshot::Sender<Result<(), Failure>>,
     ) {
-        let (id, kept) = (self.registration.id(), &self.registration.kept);
+        let id = self.registration.id();
+        let kept = &self.registration.kept;
         let granted = self.store.with_timeout(timeout).grant_lease_with_id(id, kept.ttl()).await.map(drop);
         if granted.as_ref().is_err_and(|failure| !failure.maybe_happened()) {
             self.registration.set_revoked();

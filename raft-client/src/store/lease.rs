@@ -101,7 +101,8 @@ impl Store {
     /// before this returns.
     #[doc(hidden)]
     pub fn close_leases(&self, limit: Duration) -> impl Future<Output = ()> + Send + use<> {
-        let (store, revocations) = (self.clone(), self.backend.lease_registry().drain());
+        let store = self.clone();
+        let revocations = self.backend.lease_registry().drain();
         // The leases that are not revoked in time expire.
         async move { drop(store.revoke_all(revocations, limit).await) }
     }

@@ -29,7 +29,8 @@ pub enum Ttl {
 impl Store {
     /// Returns the time until a key expires, by its TTL or its lease.
     pub async fn ttl(&self, key: impl AsRef<[u8]>) -> Result<Ttl, Failure> {
-        let (range, mut ended) = (Range::new(key.as_ref()).keys_only(), None);
+        let range = Range::new(key.as_ref()).keys_only();
+        let mut ended = None;
         loop {
             let Some(entry) = self.range(range.clone()).await?.items.pop() else { return Ok(Ttl::Missing) };
             let Some(lease) = entry.lease else { return Ok(Ttl::Unlimited) };

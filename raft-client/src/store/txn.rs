@@ -267,7 +267,8 @@ impl Store {
             blocks.push(Block { conditions: fences, then, otherwise: Vec::new() });
         }
         let (result, revision) = self.backend.transact(Transaction { blocks }, self.options).await?;
-        let (succeeded, mut results) = (result.succeeded, result.results);
+        let succeeded = result.succeeded;
+        let mut results = result.results;
         let lock_lost = matches!(results[..], [OperationResult::Transacted { succeeded: false, .. }, ..]);
         if lock_lost && writes_otherwise {
             return Err(lock_lost_failure());

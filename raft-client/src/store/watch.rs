@@ -43,7 +43,10 @@ fn next_change(mut source: Box<dyn ChangeSource>) -> PendingChange {
 #[must_use]
 pub fn normalize_deletions(mut event: Changes) -> Changes {
     for Changed { now, .. } in event.changes.iter_mut().filter(|change| change.deleted) {
-        (now.revision, now.created, now.version, now.lease) = (event.revision, Revision::ZERO, 0, None);
+        now.revision = event.revision;
+        now.created = Revision::ZERO;
+        now.version = 0;
+        now.lease = None;
     }
     event
 }

@@ -137,7 +137,8 @@ impl ActiveRuntime {
         &self,
         work: impl Future<Output = T> + Send + 'static,
     ) -> task::JoinHandle<T> {
-        let (active, work) = (self.clone(), Box::pin(work));
+        let active = self.clone();
+        let work = Box::pin(work);
         self.0.spawn(async move {
             let _active = active;
             work.await

@@ -239,7 +239,10 @@ impl<T: ReloadableConfig + Send + Sync + 'static> ConfigReloader<T> {
         let mut state = self.state.lock();
         match loaded {
             Some(loaded) => self.renew(&mut state, loaded, from),
-            None => (state.unusable, state.problem) = (None, None),
+            None => {
+                state.unusable = None;
+                state.problem = None;
+            }
         }
         *self.schedule.lock() = ReloadSchedule::DueAt(Instant::now() + RELOAD_INTERVAL);
     }
@@ -458,7 +461,8 @@ pub(super) fn load_node_config(
 ) -> Result<ConfigReloader<NodeTlsConfig>, TlsError> {
     let files = vec![tls.cert.clone(), tls.key.clone(), tls.ca.clone()];
     let tls = tls.clone();
-    let (node, rules) = (node.clone(), rules.clone());
+    let node = node.clone();
+    let rules = rules.clone();
     ConfigReloader::new(files, move || NodeTlsConfig::read(&tls, &node, &rules))
 }
 
