@@ -318,7 +318,8 @@ impl Consensus {
         self.share_lineage_with(leader);
         let (rejected, since) = self.lineages.rejected.entry(leader.clone()).or_insert((id, self.now));
         if *rejected != id {
-            (*rejected, *since) = (id, self.now);
+            *rejected = id;
+            *since = self.now;
         }
         let they_have_quorum = self.now.since(*since) >= self.timing.election_timeout_max * QUORUM_TIMEOUTS;
         // A leader without other voters is no evidence of a quorum: it may be the restored server.

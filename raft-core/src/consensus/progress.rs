@@ -105,8 +105,10 @@ impl SnapshotTransfer {
 
     /// Continues after the first `durable` bytes, because the follower needs the rest.
     pub fn go_on_from(&mut self, durable: u64) {
-        (self.acknowledged, self.next) = (durable, durable);
-        (self.is_located, self.is_sent) = (true, false);
+        self.acknowledged = durable;
+        self.next = durable;
+        self.is_located = true;
+        self.is_sent = false;
     }
 }
 

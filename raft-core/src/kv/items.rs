@@ -125,7 +125,8 @@ impl Items {
         let (start, size) = block_of(&mut self.blocks, key);
         *size -= 1;
         if *size < MIN_BLOCK_KEYS && !start.bytes().is_empty() {
-            let (start, joining) = (MapKey::new(start.bytes()), *size);
+            let start = MapKey::new(start.bytes());
+            let joining = *size;
             self.blocks.remove(&start);
             let (start, size) = block_of(&mut self.blocks, key);
             *size += joining;

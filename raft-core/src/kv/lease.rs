@@ -183,7 +183,8 @@ impl Leases {
             core::mem::swap(&mut lease.kept, &mut before);
             lease.flags &= !Lease::UNRENEWED;
         })?;
-        let (ttl_ms, ttl) = (lease.ttl_ms, lease.ttl());
+        let ttl_ms = lease.ttl_ms;
+        let ttl = lease.ttl();
         if let Some(clock) = &mut self.clock {
             clock.remove(before);
         }
@@ -243,7 +244,8 @@ impl Leases {
     fn free_id(&mut self, index: LogIndex) -> LeaseId {
         let FreeIdCursor { ids, free } = &mut self.searched;
         if !(ids.start..=ids.end).contains(&index.0) {
-            (*ids, *free) = (index.0..index.0, BTreeSet::new());
+            *ids = index.0..index.0;
+            *free = BTreeSet::new();
         }
         ids.start = index.0;
         while free.first().is_some_and(|id| *id < index.0) {
@@ -339,7 +341,8 @@ impl Leases {
     pub(super) fn replace(&mut self, restored: Leases) {
         let LeaseTimers { now, paused, .. } = self.timers;
         *self = restored;
-        (self.timers.now, self.timers.paused) = (now, paused);
+        self.timers.now = now;
+        self.timers.paused = paused;
         self.timers.reset();
     }
 
@@ -387,7 +390,8 @@ impl Leases {
     /// How long a lease still lasts by this server's clock.
     pub(super) fn remaining(&self, id: LeaseId) -> Duration {
         let Some(lease) = self.all.get(&id) else { return Duration::ZERO };
-        let (ttl, age) = (lease.ttl(), self.age(id, lease));
+        let ttl = lease.ttl();
+        let age = self.age(id, lease);
         if lease.is(Lease::UNRENEWED) {
             return ttl.saturating_sub(age);
         }

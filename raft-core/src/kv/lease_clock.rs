@@ -83,7 +83,8 @@ impl LeaseClock {
         if let Some(frozen) = &mut self.frozen {
             readings.iter().for_each(|(tick, reading)| frozen.save(tick, Some(reading)));
         }
-        (self.head, self.leases) = (ClockHead { last_tick: revision, ..ClockHead::default() }, 0);
+        self.head = ClockHead { last_tick: revision, ..ClockHead::default() };
+        self.leases = 0;
     }
 
     /// The time from a renewal at this revision to the last tick. `None` if no tick has followed it.

@@ -104,7 +104,9 @@ impl LeaseTimers {
 
     /// Counts no time before now, for any lease or for the next tick.
     pub(super) fn reset(&mut self) {
-        (self.restored, self.ticks.last, self.ticks.appended) = (self.now, self.now, None);
+        self.restored = self.now;
+        self.ticks.last = self.now;
+        self.ticks.appended = None;
     }
 
     /// When the next tick is due, if this server leads. A killed leader loses the time since its last tick,
@@ -139,7 +141,8 @@ impl LeaseTimers {
         let mut out = encoding::append(&head, Vec::new());
         let (mut last_id, mut last_end, mut last_delay) = (0, 0, 0);
         for (id, Timer { end, due }) in &self.ends {
-            let (end, delay) = (end.as_micros(), due.as_micros().wrapping_sub(end.as_micros()));
+            let end = end.as_micros();
+            let delay = due.as_micros().wrapping_sub(end);
             encoding::push_number(id.0 - last_id, &mut out);
             push_signed(end.wrapping_sub(last_end).cast_signed(), &mut out);
             push_signed(delay.wrapping_sub(last_delay).cast_signed(), &mut out);
@@ -164,8 +167,10 @@ impl LeaseTimers {
         let (mut id, mut end, mut delay) = (LeaseId(0), 0_u64, 0_u64);
         while !rest.is_empty() {
             let ((step, later, longer), after) = postcard::take_from_bytes::<(u64, i64, i64)>(rest).ok()?;
-            (id, rest) = (LeaseId(id.0.checked_add(step)?), after);
-            (end, delay) = (end.wrapping_add_signed(later), delay.wrapping_add_signed(longer));
+            id = LeaseId(id.0.checked_add(step)?);
+            rest = after;
+            end = end.wrapping_add_signed(later);
+            delay = delay.wrapping_add_signed(longer);
             let due = Time::from_micros(end.wrapping_add(delay));
             timers.ends.insert(id, Timer { end: Time::from_micros(end), due });
             if !timers.ending.contains(&id) {

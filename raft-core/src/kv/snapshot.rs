@@ -355,7 +355,8 @@ impl SnapshotRestorer {
             }
             ([VERSION, FULL_HEAD, heads @ ..], None) => {
                 let (head, leases) = postcard::from_bytes(heads).map_err(|_| unreadable())?;
-                (self.head, self.leases_head) = (Some(head), Some(leases));
+                self.head = Some(head);
+                self.leases_head = Some(leases);
                 Ok(())
             }
             ([VERSION, kind @ (HISTORY_HEAD | IDS_HEAD), heads @ ..], None) => {
@@ -418,7 +419,8 @@ impl SnapshotRestorer {
         let Some(SnapshotHead { keys, digest, .. }) = self.head else {
             return Err(RestoreError::new("the first piece of the store is missing"));
         };
-        let (found_keys, found_digest) = (self.items.len() as u64, self.digest);
+        let found_keys = self.items.len() as u64;
+        let found_digest = self.digest;
         if (found_keys, found_digest) != (keys, digest) {
             return Err(RestoreError::new(alloc::format!(
                 "{keys} keys with digest {digest:016x} were told of, and there are {found_keys} with \

@@ -140,7 +140,8 @@ impl Store {
         let index = stored.revision;
         let before = self.items.get_mut(stored.key()).map(|place| {
             if self.has_transactions {
-                (stored.created, stored.version) = (place.created, place.version + 1);
+                stored.created = place.created;
+                stored.version = place.version + 1;
             }
             core::mem::replace(place, stored.clone())
         });

@@ -42,7 +42,8 @@ impl Preamble {
             }
             Record::Level(level) => self.level = self.level.max(*level),
             Record::Renewed(incarnation) => {
-                (self.incarnation, self.admitted) = (Some(*incarnation), false);
+                self.incarnation = Some(*incarnation);
+                self.admitted = false;
             }
             Record::Disks(disks) => self.disks.update(disks),
             Record::Run(run) => self.writers.add(*run),

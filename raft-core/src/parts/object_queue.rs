@@ -270,8 +270,12 @@ impl ObjectQueue {
 
     /// Takes the object out of use, even if it hangs or has failed. Its queued commands get [`UNKNOWN`].
     pub(super) fn remove(&mut self) {
-        (self.is_removed, self.version, self.submitted) = (true, 0, 0);
-        (self.records, self.halted_at, self.timers_of) = (None, None, Term::default());
+        self.is_removed = true;
+        self.version = 0;
+        self.submitted = 0;
+        self.records = None;
+        self.halted_at = None;
+        self.timers_of = Term::default();
     }
 
     /// Abandons the snapshot, whether or not the object has reached its mark.
@@ -308,7 +312,10 @@ impl ObjectQueue {
     }
 
     fn resume(&mut self, version: u32) {
-        (self.submitted, self.is_frozen, self.halted_at, self.is_new) = (0, false, None, false);
+        self.submitted = 0;
+        self.is_frozen = false;
+        self.halted_at = None;
+        self.is_new = false;
         self.checksums.clear();
         if version > 1 {
             self.machine.version_raised(version);

@@ -232,7 +232,8 @@ impl OutcomeRecords {
     /// Drops the commands that a snapshot at this index includes, and what the object had prepared.
     pub(super) fn skip_to(&mut self, index: LogIndex) {
         self.pending = self.pending.split_off(&index.next());
-        (self.preparation, self.upgrade_error) = (Preparation::Idle, None);
+        self.preparation = Preparation::Idle;
+        self.upgrade_error = None;
     }
 
     /// Notes the final answer to a command.
@@ -241,7 +242,8 @@ impl OutcomeRecords {
         self.upgrade_error =
             (!result.is_empty()).then(|| (index, version, String::from_utf8_lossy(result).into()));
         if result.is_empty() {
-            (self.upgraded, self.retry) = (version, None);
+            self.upgraded = version;
+            self.retry = None;
         }
     }
 

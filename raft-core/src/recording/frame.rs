@@ -64,7 +64,8 @@ pub(super) fn end(out: &mut [u8], at: usize, kind: FrameKind) {
     let (header, payload) = out[at..].split_at_mut(HEADER);
     let length = u32::try_from(payload.len()).expect("a frame of less than 4 GiB");
     header[..4].copy_from_slice(&MAGIC);
-    (header[4], header[5]) = (FORMAT_VERSION, kind as u8);
+    header[4] = FORMAT_VERSION;
+    header[5] = kind as u8;
     header[6..10].copy_from_slice(&length.to_le_bytes());
     let check = (hash::of_bytes(&header[..10]) as u16).to_le_bytes();
     header[10..12].copy_from_slice(&check);

@@ -184,7 +184,8 @@ pub fn replay_observed(
     let base = base.unwrap_or_default();
     let mut first = 0;
     let mut play = |first, attempt, observer: &mut dyn Observer| {
-        let (beginning, machine) = (base.clone(), Some(machine()));
+        let beginning = base.clone();
+        let machine = Some(machine());
         Player { program, beginning, machine, first, attempt, ..Player::default() }.play(bytes, observer)
     };
     loop {

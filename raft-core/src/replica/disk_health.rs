@@ -108,7 +108,8 @@ impl Replica {
         let disk = &mut self.consensus.disk;
         disk.full = Some(reason.clone());
         if disk.fault.replace(fault) != Some(fault) {
-            (disk.retry_at, disk.snapshots_left) = (self.now, SNAPSHOTS_TO_FREE_SPACE);
+            disk.retry_at = self.now;
+            disk.snapshots_left = SNAPSHOTS_TO_FREE_SPACE;
             self.consensus.notify(Notice::DiskFull { reason });
             self.free_disk_space();
         }

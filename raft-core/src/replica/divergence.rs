@@ -110,7 +110,8 @@ impl Replica {
         let peer = self.comparison.peers.entry(from.clone()).or_default();
         if ours == theirs.hash {
             peer.agreed = peer.agreed.max(theirs.index);
-            (peer.differs, peer.parts) = (None, None);
+            peer.differs = None;
+            peer.parts = None;
         } else {
             let since = peer.differs.map_or(self.now, |known| known.since);
             let Applied { index, hash: theirs } = theirs;

@@ -90,7 +90,8 @@ impl Replica {
             {
                 // The response contains the later term, which has to be durable as well.
                 let reply = CallReply::Append { term, result: AppendResult::StaleTerm };
-                (call.answer, call.needs) = (PendingReply::Ready(reply), self.state_needed());
+                call.answer = PendingReply::Ready(reply);
+                call.needs = self.state_needed();
             }
             let reply = match &call.answer {
                 _ if !self.is_stored(call.needs) => None,

@@ -29,7 +29,8 @@ pub(super) struct LogReplay {
 impl LogReplay {
     /// Drops what was read, because the replay begins again at an earlier entry.
     pub(super) fn rewind(&mut self) {
-        (self.entries, self.latest_part) = (None, LogIndex::ZERO);
+        self.entries = None;
+        self.latest_part = LogIndex::ZERO;
     }
 
     /// The log that has the content of an entry that is not settled yet.
@@ -81,7 +82,8 @@ impl Replica {
             return;
         }
         let Some(StoredEntries { first, files }) = self.stored_entries(next) else { return };
-        (self.storage.replay.latest_part, self.storage.replay.is_reading) = (next, true);
+        self.storage.replay.latest_part = next;
+        self.storage.replay.is_reading = true;
         self.background_io
             .push(BackgroundIoPurpose::Replaying, BackgroundOp::Entries { files, first, most: PART_BYTES });
     }
@@ -89,7 +91,8 @@ impl Replica {
     /// Handles the entries that were read.
     pub(super) fn replay_part_read(&mut self, outcome: BackgroundOutcome) {
         let read = self.decode_entries(outcome);
-        let (settled, cold) = (self.last_applied(), self.consensus.log.cold());
+        let settled = self.last_applied();
+        let cold = self.consensus.log.cold();
         let replay = &mut self.storage.replay;
         replay.is_reading = false;
         let first = replay.latest_part;

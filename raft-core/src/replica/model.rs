@@ -73,7 +73,8 @@ impl Replica {
         self.reads.retry_at = None;
         self.administration.retry_at = None;
         if let Some(asked) = &mut self.reads.asked {
-            (asked.batch_until, asked.resend_at) = (now + FAR_FUTURE, now + FAR_FUTURE);
+            asked.batch_until = now + FAR_FUTURE;
+            asked.resend_at = now + FAR_FUTURE;
         }
     }
 

@@ -46,7 +46,8 @@ impl Replica {
     /// Lets a committed removal pass a full backlog, which may not shrink before it.
     #[cold]
     fn find_removal(&mut self) {
-        let (log, committed) = (&self.consensus.log, self.consensus.commit_index);
+        let log = &self.consensus.log;
+        let committed = self.consensus.commit_index;
         let searched = self.backlog.searched.max(self.handed_out).max(log.cold());
         let is_removal = |entry: &&Entry| match &entry.payload {
             Payload::Command(command) => self.machine.is_removal(&command.data),
@@ -56,7 +57,8 @@ impl Replica {
             let found = log.range(searched.next()..=committed).find(is_removal).map(|entry| entry.index);
             self.backlog.searched = found.unwrap_or(committed);
             if let Some(index) = found {
-                (self.backlog.next_removal, self.backlog.holds_back) = (index, false);
+                self.backlog.next_removal = index;
+                self.backlog.holds_back = false;
             }
         }
     }

@@ -107,7 +107,8 @@ impl Replica {
     /// Counts the terms that have begun in the log since an upgrade without an outcome. Each of their leaders
     /// has begun it again.
     fn interruptions(&self, queue: &ObjectQueue) -> Option<usize> {
-        let (records, log) = (queue.records.as_ref()?, &self.consensus.log);
+        let records = queue.records.as_ref()?;
+        let log = &self.consensus.log;
         let upgrade = records.pending_upgrade().filter(|index| records.lacks_record(*index))?;
         let next_term = |index: &LogIndex| {
             let first = log.last_index_at_most(self.handed_out, log.term_at(*index)?).next();

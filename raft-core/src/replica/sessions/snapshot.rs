@@ -108,7 +108,8 @@ impl Sessions {
         self.thaw();
         let SnapshotRestorer { sessions, by_use, answer_bytes } =
             self.snapshots.restoring.take().unwrap_or_default();
-        (self.answer_bytes, self.forgotten_to) = (answer_bytes, LogIndex::ZERO);
+        self.answer_bytes = answer_bytes;
+        self.forgotten_to = LogIndex::ZERO;
         self.snapshots.discarded.add(core::mem::replace(&mut self.sessions, sessions));
         self.snapshots.discarded_uses.add(core::mem::replace(&mut self.by_use, by_use));
     }

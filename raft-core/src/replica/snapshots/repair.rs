@@ -46,7 +46,8 @@ impl Replica {
     #[doc(hidden)]
     pub fn poll_repair(&mut self, repair: &mut ObjectRepair) -> Result<bool, String> {
         if repair.term.is_none() {
-            (repair.term, repair.after) = (Some(self.consensus.term()), self.consensus.log.last_index());
+            repair.term = Some(self.consensus.term());
+            repair.after = self.consensus.log.last_index();
         }
         self.check_can_repair(repair)?;
         let others = self.consensus.others();
@@ -79,17 +80,21 @@ impl Replica {
                  data, such as the mark that `save` stores, or the node runs a release before 0.8.0"
             ));
         }
-        let (term, at) = (self.consensus.term(), self.snapshots.comparison.own.at);
+        let term = self.consensus.term();
+        let at = self.snapshots.comparison.own.at;
         for follower in &differing {
             let objects = alloc::vec![repair.object.clone()];
             self.send_comparison(follower, ComparisonMessage::Outvoted { term, at, objects });
         }
-        (repair.replaced, repair.after, repair.retry_at) = (differing, at.index, self.now + interval);
+        repair.replaced = differing;
+        repair.after = at.index;
+        repair.retry_at = self.now + interval;
         Ok(false)
     }
 
     fn check_can_repair(&self, repair: &ObjectRepair) -> Result<(), String> {
-        let (own, snapshots) = (&self.consensus.id, self.snapshots());
+        let own = &self.consensus.id;
+        let snapshots = self.snapshots();
         if !self.consensus.leads() || repair.term != Some(self.consensus.term()) {
             Err(format!("{own} has lost its leadership. Check that it still has the right state, and retry"))
         } else if self.machine.has_halted() {

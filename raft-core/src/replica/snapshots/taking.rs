@@ -154,7 +154,8 @@ impl SnapshotScheduler {
     pub(in super::super) fn applied(&mut self, entry: &Entry) {
         if matches!(entry.payload, Payload::Snapshot) {
             self.earlier_bytes += (entry.cost() as u64) + core::mem::take(&mut self.growth).bytes;
-            (self.peak_sizes, self.shrunk_mark_at) = ([self.peak_sizes[1], 0], None);
+            self.peak_sizes = [self.peak_sizes[1], 0];
+            self.shrunk_mark_at = None;
             self.replacements = 0;
         } else {
             self.growth.bytes += entry.cost() as u64;
@@ -303,7 +304,8 @@ impl Replica {
     #[doc(hidden)]
     pub fn expect_resumed_objects(&mut self, snapshot_bytes: u64) {
         let marks = &mut self.snapshots.marks;
-        (marks.min_index, marks.found_bytes) = (self.consensus.commit_index, snapshot_bytes);
+        marks.min_index = self.consensus.commit_index;
+        marks.found_bytes = snapshot_bytes;
     }
 
     /// Appends a mark to the log if this server leads and a mark is due.
@@ -346,7 +348,8 @@ impl Replica {
         let index = self.consensus.append_own(Payload::Snapshot);
         let mark = EntryId { index, term: self.consensus.term() };
         let marks = &mut self.snapshots.marks;
-        (marks.put, marks.is_wanted) = (Some(mark), false);
+        marks.put = Some(mark);
+        marks.is_wanted = false;
         self.snapshot_requests_marked(mark);
     }
 
@@ -470,7 +473,9 @@ impl Replica {
                 let took = self.now.since(taking.since);
                 self.snapshots.taking = None;
                 let marks = &mut self.snapshots.marks;
-                (marks.bytes, marks.took, marks.problem) = (bytes, took, None);
+                marks.bytes = bytes;
+                marks.took = took;
+                marks.problem = None;
                 marks.taken += 1;
                 marks.replace_at.take_if(|_| index >= self.consensus.log().unavailable());
                 self.file_complete(at);
@@ -486,7 +491,8 @@ impl Replica {
         self.abandon_taking();
         self.snapshot_requests_failed(at, &reason);
         let marks = &mut self.snapshots.marks;
-        (marks.missed, marks.problem) = (at.index, Some(reason.clone()));
+        marks.missed = at.index;
+        marks.problem = Some(reason.clone());
         self.consensus.notify(Notice::SnapshotNotTaken { index: at.index, reason });
     }
 
