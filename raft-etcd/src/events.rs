@@ -37,7 +37,8 @@ impl Events {
         let items = changes.iter().flat_map(|(_, changed)| changed.previous.iter().chain([&changed.now]));
         let mut data = Vec::with_capacity(items.map(kv::KeyValue::size).sum());
         let encode = |(revision, changed): (LogIndex, Changed)| {
-            let (start, is_delete) = (data.len(), changed.deleted);
+            let start = data.len();
+            let is_delete = changed.deleted;
             data.push(TAG);
             event(changed, revision).encode_length_delimited(&mut data).expect("a vector grows");
             EventSpan { revision, is_delete, bytes: start..data.len() }

@@ -231,7 +231,8 @@ fn keys_of(name: &[u8]) -> Keys {
 
 /// Writes the caller's key. Without a `value`, the key keeps its value.
 fn put(own: &LeaderKey, value: Option<Bytes>) -> RequestOp {
-    let (ignore_value, value) = (value.is_none(), value.unwrap_or_default());
+    let ignore_value = value.is_none();
+    let value = value.unwrap_or_default();
     let put =
         PutRequest { key: own.key.clone(), value, lease: own.lease, ignore_value, ..PutRequest::default() };
     RequestOp { request_put: Some(put), ..RequestOp::default() }

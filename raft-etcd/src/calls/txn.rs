@@ -301,7 +301,8 @@ impl TxnResponseBuilder<'_> {
             let listing = Listing { keys: keys.clone(), ..all.clone() };
             after.extend(range::read_pages(backend, listing, Some(self.after), Consistency::Stale).await?.0);
         }
-        let (request, changed) = (request.clone(), self.changed.clone());
+        let request = request.clone();
+        let changed = self.changed.clone();
         backend.run_blocking(move || merged(&request, &changed, before, after)).await
     }
 }

@@ -48,7 +48,8 @@ pub(super) fn put(request: &PutRequest) -> Result<(), Error> {
     if request.ignore_lease && request.lease != 0 {
         return Err(Error::LEASE_PROVIDED);
     }
-    let (length, max) = (request.key.len(), Key::MAX_LEN);
+    let length = request.key.len();
+    let max = Key::MAX_LEN;
     if length > max {
         return Err(Error::too_large(format_args!("the key has {length} bytes, and the limit is {max}")));
     }
