@@ -35,7 +35,8 @@ export_to_c!(
         leader: OutParam<*mut raft_value>,
     ) -> CallResult {
         leader.require("the leader")?;
-        let (store, name) = (client.get()?.store()?, name.read(LOCK_NAME)?);
+        let store = client.get()?.store()?;
+        let name = name.read(LOCK_NAME)?;
         // SAFETY: guaranteed by the caller.
         let known = unsafe { known.as_ref() }.map(|known| known.item.clone());
         let known = known.map(|Item { value, revision }| Leader::new(value, revision.0));

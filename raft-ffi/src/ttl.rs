@@ -59,7 +59,8 @@ export_to_c!(
         timeout_ms: u32,
         found: OutParam<bool>,
     ) -> CallResult {
-        let (key, ttl) = (key.read(KEY)?, (ttl_ms > 0).then(|| Duration::from_millis(ttl_ms)));
+        let key = key.read(KEY)?;
+        let ttl = (ttl_ms > 0).then(|| Duration::from_millis(ttl_ms));
         let store = client.get()?.store()?;
         found.set(store.call(call(timeout_ms), async |store| store.set_ttl(key, ttl).await)?);
         Ok(())
@@ -82,7 +83,8 @@ export_to_c!(
         value: OutParam<i64>,
         revision: OutParam<u64>,
     ) -> CallResult {
-        let (key, ttl) = (key.read(KEY)?, Duration::from_millis(ttl_ms));
+        let key = key.read(KEY)?;
+        let ttl = Duration::from_millis(ttl_ms);
         let (sum, written_at) = client
             .get()?
             .store()?

@@ -50,7 +50,8 @@ impl StateMachineAdapter {
     }
 
     fn pass_text(&self, callback: TextCallback, text: &[u8]) -> raft_reply {
-        let (text, mut reply) = (AlignedBytes::new(text), raft_reply::default());
+        let text = AlignedBytes::new(text);
+        let mut reply = raft_reply::default();
         // SAFETY: the host allows the call on this thread, and the text and the reply live until it returns.
         self.call(|user_data| unsafe { callback(user_data, text.data().cast(), &raw mut reply) });
         reply
@@ -92,7 +93,8 @@ impl OnDisk for OnDiskRun {
 
     fn copy(&mut self, folder: PathBuf) -> CopyTask {
         let run = StateMachineRun { adapter: Arc::clone(&self.run.adapter), number: self.run.number };
-        let (copy, digest) = (self.callbacks.copy, Arc::clone(&self.digest));
+        let copy = self.callbacks.copy;
+        let digest = Arc::clone(&self.digest);
         Box::new(move || {
             let _copying = run.adapter.copying.lock();
             run.check_current()?;
