@@ -89,7 +89,8 @@ mod marker {
     }
 
     pub(crate) fn cookie(descriptor: RawFd) -> Option<u64> {
-        let (mut timeout, mut size) = (libc::timeval { tv_sec: 0, tv_usec: 0 }, SIZE);
+        let mut timeout = libc::timeval { tv_sec: 0, tv_usec: 0 };
+        let mut size = SIZE;
         let place = (&raw mut timeout).cast();
         // SAFETY: the kernel writes at most `size` bytes, and `size` itself. It accepts any descriptor.
         unsafe { libc::getsockopt(descriptor, libc::SOL_SOCKET, libc::SO_RCVTIMEO, place, &raw mut size) };
