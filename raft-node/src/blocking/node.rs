@@ -38,7 +38,8 @@ impl NodeBuilder {
     /// `Config`, `Listen`, `DataDirectory`, `Damaged` or `System`. Also `Timeout` and `Interrupted`: if the
     /// node still starts after these, it is stopped at once.
     pub fn start_blocking(&self, machine: impl Into<Machine>, call: Call<'_>) -> Result<Node, Failure> {
-        let (builder, machine) = (self.clone(), machine.into());
+        let builder = self.clone();
+        let machine = machine.into();
         Node::start_through(move || builder.start(machine), call)
     }
 }

@@ -153,7 +153,8 @@ impl SegmentPreallocator {
     }
 
     fn submit(&self, file: &str, size: u64, head: Bytes, fill: PreallocationMode) -> Arc<PreallocationJob> {
-        let (outcome, done) = (Mutex::new(None), Condvar::new());
+        let outcome = Mutex::new(None);
+        let done = Condvar::new();
         let job = Arc::new(PreallocationJob { file: file.to_owned(), size, head, fill, outcome, done });
         self.start(&job);
         job

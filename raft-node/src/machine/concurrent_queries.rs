@@ -34,7 +34,8 @@ impl ConcurrentQueries {
         request: impl FnOnce() -> Bytes,
     ) -> Box<dyn FnOnce() -> QueryResult + Send> {
         let permit = Arc::clone(&self.permits).acquire_owned().await;
-        let (query, request) = (Arc::clone(&self.query), request());
+        let query = Arc::clone(&self.query);
+        let request = request();
         Box::new(move || {
             let _permit = permit;
             query(&request)

@@ -37,7 +37,8 @@ pub(crate) struct MachineSet {
 /// Whether an entry up to the latest snapshot removes the object, or is a command that was not loaded.
 fn snapshot_may_cover_removal(found: &PartlyLoaded, object: &Address) -> bool {
     let log = found.recovered();
-    let (snapshot, removal) = (log.snapshot.unwrap_or_default().index, object.removal());
+    let snapshot = log.snapshot.unwrap_or_default().index;
+    let removal = object.removal();
     let mut covered = log.entries.iter().take_while(|entry| entry.index <= snapshot);
     log.level >= Level::OBJECT_REMOVAL
         && covered.any(|entry| match &entry.payload {

@@ -250,7 +250,8 @@ impl Machine {
         warn: impl Fn(String) + Send + Sync + 'static,
         wants_snapshot: impl Fn(bool, u64) -> bool + Send + Sync + 'static,
     ) -> Machine {
-        let (warn, wants_snapshot) = (Arc::new(warn), Arc::new(wants_snapshot));
+        let warn = Arc::new(warn);
+        let wants_snapshot = Arc::new(wants_snapshot);
         let guard = code_history::ReplayGuard { runtime, warn, wants_snapshot };
         self.change_last(|last| last.replay_guard = Some(guard))
     }
@@ -289,7 +290,10 @@ impl Machine {
     #[doc(hidden)]
     #[must_use]
     pub fn with_outcome_records(self, health_warning: HealthWarning) -> Machine {
-        self.change_last(|last| (last.records_outcomes, last.health_warning) = (true, health_warning))
+        self.change_last(|last| {
+            last.records_outcomes = true;
+            last.health_warning = health_warning;
+        })
     }
 
     /// Lets other threads answer the queries of the object that was added last, while it applies commands.

@@ -357,7 +357,8 @@ impl RunningObjects {
         let ask = |object: &RunningObject| {
             let wants_snapshot = Arc::clone(&object.replay_guard.as_ref()?.wants_snapshot);
             let answer = Arc::new(OnceLock::new());
-            let (objects, slot) = (Arc::clone(self), Arc::clone(&answer));
+            let objects = Arc::clone(self);
+            let slot = Arc::clone(&answer);
             let job = MachineJob::Run(Box::new(move |_| {
                 slot.get_or_init(|| {
                     wants_snapshot(is_final, objects.iter().map(RunningObject::bytes_on_disk).sum())

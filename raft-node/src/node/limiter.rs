@@ -72,7 +72,8 @@ impl RequestLimiter {
 
     fn exceeded_quota(&self, replica: &Replica, command: &Bytes) -> Option<ExceededQuota> {
         let quota = self.quota?;
-        let (store, command) = (replica.machine::<Store>()?, without_caller(command));
+        let store = replica.machine::<Store>()?;
+        let command = without_caller(command);
         let mut exceeded = store.outgrown_by(&command, quota)?;
         if claim_reserve::is_claim(&command) {
             exceeded = store.outgrown_by(&command, claim_reserve::added_to(quota))?;

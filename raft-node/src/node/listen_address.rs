@@ -31,7 +31,8 @@ impl Node {
             return;
         }
         let config = self.config().clone();
-        let (listens_on, links) = (self.listens_on(), self.links().clone());
+        let listens_on = self.listens_on();
+        let links = self.links().clone();
         // The names of the other members have to be looked up, which may take long. Without a thread,
         // there is only no warning.
         let _ = threads::spawn_inside("raft-lookup", move || {

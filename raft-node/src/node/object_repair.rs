@@ -46,7 +46,8 @@ impl Node {
 
     /// A voter with a higher priority would take over during the repair.
     fn check_stays_leader(&self) -> Result<(), String> {
-        let (own, members) = (&self.config().node_id, self.members().members);
+        let own = &self.config().node_id;
+        let members = self.members().members;
         let voters = || members.iter().filter(|member| member.role != "learner");
         let highest = voters().map(|voter| voter.priority).max().unwrap_or_default();
         if voters().any(|voter| voter.node_id == *own && voter.priority < highest) {

@@ -251,7 +251,8 @@ impl Node {
         options: ReadOptions,
         accepts_halted: bool,
     ) -> Result<Bytes, RequestError> {
-        let (name, budget) = (object.name(), self.budget(options.timeout));
+        let name = object.name();
+        let budget = self.budget(options.timeout);
         let Some(inspector) = &object.inspector else {
             let reason =
                 format!("{name} cannot be browsed, because it is written in Rust or C: use `client query`");
@@ -294,7 +295,8 @@ impl Node {
         F: Future<Output = Result<T, RequestError>>,
     {
         let budget = self.budget(timeout);
-        let (mut timeout, mut unknown_outcome) = (timeout, None);
+        let mut timeout = timeout;
+        let mut unknown_outcome = None;
         loop {
             let error = match call(timeout).await {
                 Ok(result) => return Ok(result),

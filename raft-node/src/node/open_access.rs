@@ -17,7 +17,9 @@ impl Node {
     /// Returns the warning that applies unless the cluster requires tokens. Call it before the start returns,
     /// because the program may change its environment afterwards.
     pub(super) fn open_access_warning(&self) -> Option<String> {
-        let (tls, access, address) = (&self.config().tls, &self.config().access, self.listens_on());
+        let tls = &self.config().tls;
+        let access = &self.config().access;
+        let address = self.listens_on();
         if access.is_closed() || (tls.mode == TlsMode::Required && tls.client_auth) {
             return None;
         }

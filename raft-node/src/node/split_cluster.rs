@@ -94,7 +94,8 @@ fn is_separate_cluster(reason: &Reason) -> bool {
 /// members of this node's cluster, as far as its disk tells.
 pub(super) async fn detect_split_cluster(node: Node, mut known: BTreeSet<NodeId>) {
     let mut members = node.subscribe_members();
-    let (mut pause, mut logged) = (INITIAL_BACKOFF, None);
+    let mut pause = INITIAL_BACKOFF;
+    let mut logged = None;
     while node.is_running() {
         let present: Vec<NodeId> = {
             let seen = members.borrow_and_update();

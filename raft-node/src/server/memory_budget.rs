@@ -60,7 +60,8 @@ impl Reservation {
     /// Changes the reservation to `bytes`. Waits until they are available, or until this reservation may
     /// exceed the budget.
     async fn resize(&mut self, bytes: usize) {
-        let (held, wanted) = (self.permit.num_permits(), units(bytes) as usize);
+        let held = self.permit.num_permits();
+        let wanted = units(bytes) as usize;
         if wanted <= held {
             self.overdraft = None;
             return drop(self.permit.split(held - wanted));

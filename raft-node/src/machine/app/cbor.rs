@@ -81,7 +81,8 @@ impl Encoder {
         if major != TAG {
             write_head(&mut self.out, major, announced as u64);
         }
-        let (head, first_entry) = (start..self.out.len(), self.entries.len());
+        let head = start..self.out.len();
+        let first_entry = self.entries.len();
         Ok(Collection { encoder: self, major, head, announced, count: 0, first_entry })
     }
 

@@ -201,7 +201,8 @@ impl<A: App> AppMachine<A> {
     }
 
     pub(super) fn info(&self) -> AppInfo {
-        let (local_reads, changes) = (Arc::clone(&self.local_reads), self.changes.subscribe());
+        let local_reads = Arc::clone(&self.local_reads);
+        let changes = self.changes.subscribe();
         AppInfo { since: since::<A>, kind: TypeId::of::<A>(), local_reads, changes }
     }
 
@@ -334,7 +335,8 @@ impl<A: App> StateMachine for AppMachine<A> {
     }
 
     fn thaw(&mut self) {
-        (self.frozen, self.problem) = (None, None);
+        self.frozen = None;
+        self.problem = None;
     }
 
     fn restore_piece(&mut self, piece: &Bytes) -> Result<(), RestoreError> {

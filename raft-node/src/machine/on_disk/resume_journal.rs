@@ -257,7 +257,8 @@ impl ResumeJournal {
     /// Call this before the state is saved for a snapshot. It ends a pause.
     pub(super) fn prepare_snapshot(&mut self, mark: &str) {
         self.prepare_save(mark);
-        (self.recorded, self.excess_bytes) = (self.options.as_ref().map(|_| VecDeque::new()), 0);
+        self.recorded = self.options.as_ref().map(|_| VecDeque::new());
+        self.excess_bytes = 0;
     }
 
     /// Makes the records durable, or else keeps them for the next attempt.

@@ -63,7 +63,8 @@ impl EarlySnapshots {
     pub(super) fn charge(&mut self, now: Time, bytes: u64) {
         // The estimate may be from a state that has shrunk since.
         let cost = BASE_COST + Duration::from_secs(bytes.min(4 * MAX_STORE_BYTES) / BYTES_PER_SECOND);
-        (self.last_paid_at, self.all_paid_at) = (now + cost, self.all_paid_at.max(now) + cost);
+        self.last_paid_at = now + cost;
+        self.all_paid_at = self.all_paid_at.max(now) + cost;
     }
 }
 

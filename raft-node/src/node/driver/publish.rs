@@ -75,7 +75,8 @@ impl Driver {
     pub(super) fn publish_snapshots(&mut self) {
         self.replica.take_snapshot_corruptions().iter().for_each(|reason| log_corrupt_snapshot(reason));
         self.replica.take_snapshot_differences().iter().for_each(log_snapshot_difference);
-        let (now, consensus) = (self.replica.snapshots(), self.replica.consensus());
+        let now = self.replica.snapshots();
+        let consensus = self.replica.consensus();
         // A follower that is only a few messages behind its leader does not count.
         let lacks_entries = Some(consensus.commit_index()) < consensus.first_leader_commit();
         let is_catching_up = lacks_entries || now.receiving.is_some() || self.replica.is_starting();

@@ -40,7 +40,8 @@ impl Driver {
     }
 
     pub(super) fn readiness(&self) -> Readiness {
-        let (replica, consensus) = (&self.replica, self.replica.consensus());
+        let replica = &self.replica;
+        let consensus = self.replica.consensus();
         let replayed = self.replay_target.filter(|target| replica.handed_out() >= *target);
         let is_alone = consensus.configuration().voters().eq([consensus.id()]);
         let of_object = |(status, migration): (ObjectStatus<'_>, Migration)| {

@@ -59,7 +59,8 @@ pub(super) fn own(node_id: &NodeId, replica: &Replica) -> Option<Reason> {
 /// Explains that this node is applying its log after a restart.
 pub(super) fn starting(node_id: &NodeId, replica: &Replica) -> Option<Reason> {
     (replica.is_starting() && replica.failed().is_none()).then(|| {
-        let (applied, committed) = (replica.handed_out(), replica.consensus().commit_index());
+        let applied = replica.handed_out();
+        let committed = replica.consensus().commit_index();
         let detail =
             format!("This node is starting: it has applied its log up to index {applied} of {committed}");
         let advice = "Wait for it, and do not stop another member until then.";
@@ -74,7 +75,8 @@ pub(super) fn replaying(NodeView { config, replica, objects, .. }: NodeView<'_>)
             !object.has_replayed.load(Relaxed) && !object.has_failed() && object.calls.hung().is_none()
         })
     })?;
-    let (name, waiting) = (status.address.name(), status.waiting);
+    let name = status.address.name();
+    let waiting = status.waiting;
     let detail = format!("This node is starting: its object {name} has {waiting} commands left to apply");
     Some(Reason::about(&config.node_id, "catching_up", detail, ADVICE))
 }

@@ -118,7 +118,8 @@ pub(super) fn interrupted_migrations(NodeView { config, replica, .. }: NodeView<
     let advice = "Each attempt starts from the beginning, so keep the leader running. If workers are \
         recycled, for example by --max-requests, disable that or host the node in a separate process.";
     let reason = |(object, migration): (ObjectStatus<'_>, Migration)| {
-        let (name, attempt) = (object.address.name(), migration.interruptions + 1);
+        let name = object.address.name();
+        let attempt = migration.interruptions + 1;
         let detail = format!(
             "The migration of {name} is in attempt {attempt}: stops or elections have interrupted it"
         );

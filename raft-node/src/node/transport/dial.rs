@@ -266,7 +266,8 @@ impl PeerDialer {
         while queue.try_recv().is_ok() {}
         let level = end.level;
         let objects = end.objects.all().cloned().collect();
-        let (peer, address) = (self.peer.clone(), end.process.address.clone());
+        let peer = self.peer.clone();
+        let address = end.process.address.clone();
         self.states.opened(&self.peer, end);
         if let Some(report) = report {
             self.report(Observation::Handshake { peer, address, report: Box::new(report) }).await;

@@ -168,8 +168,10 @@ impl WatchQueue {
         let after = self.batches.front().map(|batch| batch.after);
         let after = after.or(next.changes.first().map(|change| change.revision().prev()));
         self.taken = self.taken.max(after.unwrap_or_default());
-        (self.batches, self.bytes) = (VecDeque::new(), 0);
-        (self.source, self.up_to) = (ChangeSource::History, self.taken);
+        self.batches = VecDeque::new();
+        self.bytes = 0;
+        self.source = ChangeSource::History;
+        self.up_to = self.taken;
     }
 
     /// Reports that nothing is dispatched any more. Everything up to `seen` was.

@@ -91,7 +91,8 @@ async fn receive_until_closed(
 ) {
     match timeout(UPGRADE_TIMEOUT, hyper::upgrade::on(request)).await {
         Ok(Ok(upgraded)) => {
-            let (heartbeat, inbox) = (node.config().timing.heartbeat_interval, node.inbox());
+            let heartbeat = node.config().timing.heartbeat_interval;
+            let inbox = node.inbox();
             let reason = tokio::select! {
                 reason = receive(TokioIo::new(upgraded), &from, incarnation, heartbeat, &inbox) => reason,
                 // Close the connection as if the process had died. Then the others need not wait for a

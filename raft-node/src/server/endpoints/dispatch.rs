@@ -257,7 +257,8 @@ impl RequestContext<'_> {
     }
 
     async fn run_listing_handler(&self, handler: JsonHandler) -> Result<Response, Problem> {
-        let (node, named) = (self.node, self.named);
+        let node = self.node;
+        let named = self.named;
         let read = || async {
             let request =
                 JsonRequest { node, named, query: self.query()?, body: Bytes::new(), session: None };

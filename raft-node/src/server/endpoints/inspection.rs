@@ -53,7 +53,8 @@ pub(super) struct DataPage {
 
 /// `POST /api/inspect`.
 pub(super) async fn inspect(call: &mut RequestContext<'_>) -> Result<Response, Problem> {
-    let (node, query) = (call.node, call.query()?);
+    let node = call.node;
+    let query = call.query()?;
     let (body, _, _reservation) = call.body().await?;
     let DataSelection { path, sql, offset } = read(&body).map_err(Problem::bad_request)?;
     let node_id = node.config().node_id.to_string();

@@ -149,7 +149,8 @@ impl WatchStream {
             }
             Err(_) => return progress(self.watcher.revision()),
         };
-        let (mut events, mut next) = (Vec::new(), Some(first));
+        let mut events = Vec::new();
+        let mut next = Some(first);
         while let Some(changes) = next {
             // Base64 and the growth of the buffer need more than the changes themselves.
             let estimate = 2 * changes.changes.iter().map(Changed::cost).sum::<usize>();

@@ -134,7 +134,8 @@ impl Call {
         }
         let node = service.node.admit(metadata.credentials(), need).await?;
         service.learn_cluster().await;
-        let (has_written, listed) = (AtomicBool::new(false), Some(Mutex::default()));
+        let has_written = AtomicBool::new(false);
+        let listed = Some(Mutex::default());
         Ok(Call { service, node, format, metadata, caller: None, has_written, listed })
     }
 

@@ -150,8 +150,10 @@ fn alarms(call: &Call) -> Vec<AlarmMember> {
 
 /// Whether the store's quota leaves no room for another key, or for a large value.
 fn is_store_full(node: &Node) -> bool {
-    let (config, metrics) = (node.config(), node.node_metrics());
-    let (max_keys, max_bytes) = (config.limits.keys as u64, (config.limits.store_mib as u64) << 20);
+    let config = node.config();
+    let metrics = node.node_metrics();
+    let max_keys = config.limits.keys as u64;
+    let max_bytes = (config.limits.store_mib as u64) << 20;
     let large_value = (config.max_value_bytes as u64).min(max_bytes / 10);
     (max_keys > 0 && metrics.store_keys.get() >= max_keys)
         || (max_bytes > 0 && metrics.store_bytes.get() + large_value > max_bytes)

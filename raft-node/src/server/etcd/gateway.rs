@@ -119,7 +119,10 @@ fn lines(
         if unsent.is_empty() {
             drop((unsent, reserved));
             match running.as_mut()?.next().await.transpose()? {
-                Ok(Responses { data, reservation }) => (unsent, reserved) = (data.into_bytes(), reservation),
+                Ok(Responses { data, reservation }) => {
+                    unsent = data.into_bytes();
+                    reserved = reservation;
+                }
                 Err(error) => return Some((error.to_stream_line().into(), lines(Bytes::new(), None, None))),
             }
         }

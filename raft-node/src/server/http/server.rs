@@ -167,7 +167,8 @@ fn reject<H: Handler>(
             Accepted::Stream(mut stream, caller) => {
                 let read = read_line(&mut stream).await;
                 if read.starts_with(http2::PREFACE_START) {
-                    let (timer, origin) = (ConnectionTimer::new(connection), Origin::OverLimit(&connections));
+                    let timer = ConnectionTimer::new(connection);
+                    let origin = Origin::OverLimit(&connections);
                     let serving = http2::serve((stream, read, caller), timer, &*handler, origin);
                     // The client has one grace period to send a request, and one to read the response.
                     return drop(timeout(2 * SHUTDOWN_GRACE, Box::pin(serving)).await);

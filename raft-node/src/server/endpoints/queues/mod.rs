@@ -173,7 +173,8 @@ pub(super) async fn list(JsonRequest { node, query, .. }: JsonRequest<'_>) -> Js
 }
 
 async fn count(reader: Reader<'_>, name: String) -> Result<QueueCounts, RequestError> {
-    let (mut running, mut delayed) = (0, 0);
+    let mut running = 0;
+    let mut delayed = 0;
     let add = |_: &str, state| {
         running += u64::from(state == JobState::Running);
         delayed += u64::from(state == JobState::Delayed);
@@ -189,7 +190,8 @@ async fn count(reader: Reader<'_>, name: String) -> Result<QueueCounts, RequestE
 pub(super) async fn jobs(JsonRequest { node, query, .. }: JsonRequest<'_>) -> JsonResult {
     let missing =
         || RequestError::Invalid("the query parameter queue is missing: give a queue's name".into());
-    let (queue, after) = (query.key.as_deref().ok_or_else(missing)?, query.after.as_deref());
+    let queue = query.key.as_deref().ok_or_else(missing)?;
+    let after = query.after.as_deref();
     let reader = Reader::new(node, &format!("{queue}/"), query.read_options()).await?;
     let limit = query.limit.unwrap_or(MAX_JOBS).min(MAX_JOBS) as usize;
     let mut ids = Vec::new();

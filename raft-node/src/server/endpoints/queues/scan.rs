@@ -68,11 +68,13 @@ impl Scan<'_> {
     pub(super) async fn fill(&mut self) -> Result<bool, RequestError> {
         if self.batch.is_empty() && self.more {
             tokio::task::yield_now().await;
-            let (prefix, after) = (self.prefix.clone(), self.after.take());
+            let prefix = self.prefix.clone();
+            let after = self.after.take();
             let request = ListRequest { prefix, after, limit: BATCH_KEYS, values: true };
             let page = self.reader.node.excerpts(request, SCAN_BYTES, self.reader.options).await?;
             self.after = page.entries.last().map(|(key, _)| key.as_str().to_owned());
-            (self.batch, self.more) = (page.entries.into(), page.more);
+            self.batch = page.entries.into();
+            self.more = page.more;
         }
         Ok(!self.batch.is_empty())
     }

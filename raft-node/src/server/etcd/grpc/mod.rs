@@ -60,7 +60,8 @@ pub(super) async fn answer(
         _ => {
             record.error = Some(Error::CANCELED);
             let answered = unary(service, method, parts, body).await;
-            (record.error, record.took) = (None, connection.taken());
+            record.error = None;
+            record.took = connection.taken();
             match answered {
                 Ok(body) => return response::ok(MEDIA_TYPE, body.with_trailers(|| status(None))),
                 Err(error) => error,

@@ -37,7 +37,9 @@ impl Http2Body {
         small_bodies: MemoryBudget,
         in_flight: Option<Arc<Semaphore>>,
     ) -> Http2Body {
-        let (permit, waiting_since, timer) = (None, None, None);
+        let permit = None;
+        let waiting_since = None;
+        let timer = None;
         Http2Body { stream, content_length, bounds, small_bodies, in_flight, permit, waiting_since, timer }
     }
 

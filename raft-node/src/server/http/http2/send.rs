@@ -132,7 +132,9 @@ async fn wait_until_written(
     length: usize,
     is_timed: impl Fn() -> bool,
 ) -> Result<(), h2::Error> {
-    let (mut written, mut waited, mut stalled) = (0, Duration::ZERO, Duration::ZERO);
+    let mut written = 0;
+    let mut waited = Duration::ZERO;
+    let mut stalled = Duration::ZERO;
     while timeout(CHECK_INTERVAL, progress.done.notified()).await.is_err() {
         let before = std::mem::replace(&mut written, progress.written.load(Ordering::Relaxed));
         waited += CHECK_INTERVAL;

@@ -39,7 +39,8 @@ pub(super) async fn serve<H: Handler>(
         }
         in_flight => {
             let length = parts.headers.get(CONTENT_LENGTH).and_then(|text| text.to_str().ok()?.parse().ok());
-            let (bounds, memory) = (Arc::clone(connection.bounds()), shared.small_bodies.clone());
+            let bounds = Arc::clone(connection.bounds());
+            let memory = shared.small_bodies.clone();
             let body = Http2Body::new((stream, length), bounds, memory, in_flight);
             (RequestBody::Incoming(IncomingBody::Http2(Box::new(body))), None)
         }
