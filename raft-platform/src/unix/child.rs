@@ -62,8 +62,11 @@ impl Command {
     /// Starts the child. Call it in a tokio runtime.
     pub fn spawn(&mut self) -> io::Result<Child> {
         let exits = SignalReceiver::of_number(libc::SIGCHLD)?;
-        let (inner, kills_on_drop) = (self.inner.spawn()?, self.kills_on_drop);
-        let (stdin, stdout, stderr) = (None, None, None);
+        let inner = self.inner.spawn()?;
+        let kills_on_drop = self.kills_on_drop;
+        let stdin = None;
+        let stdout = None;
+        let stderr = None;
         let mut child = Child { stdin, stdout, stderr, inner, exits, has_exited: false, kills_on_drop };
         // This process may have inherited a mask that blocks the signal.
         SigSet::from(Signal::SIGCHLD).thread_unblock()?;

@@ -78,7 +78,8 @@ pub fn is_same_file(file: &File, path: &Path) -> io::Result<bool> {
     {
         return Ok(open == found);
     }
-    let (found, open) = (fs::metadata(path)?, file.metadata()?);
+    let found = fs::metadata(path)?;
+    let open = file.metadata()?;
     Ok((open.dev(), open.ino()) == (found.dev(), found.ino()))
 }
 

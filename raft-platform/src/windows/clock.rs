@@ -9,13 +9,15 @@ use windows_sys::Win32::System::Performance::{QueryPerformanceCounter, QueryPerf
 /// Returns the time since the host started, including the time that it has slept.
 #[must_use]
 pub fn now() -> Duration {
-    let (mut ticks, mut frequency) = (0, 1);
+    let mut ticks = 0;
+    let mut frequency = 1;
     // SAFETY: each function writes one integer. Neither fails since Windows XP.
     unsafe {
         QueryPerformanceCounter(&raw mut ticks);
         QueryPerformanceFrequency(&raw mut frequency);
     }
-    let (ticks, frequency) = (ticks.cast_unsigned(), frequency.cast_unsigned());
+    let ticks = ticks.cast_unsigned();
+    let frequency = frequency.cast_unsigned();
     let nanos = u128::from(ticks % frequency) * 1_000_000_000 / u128::from(frequency);
     Duration::new(ticks / frequency, nanos as u32)
 }

@@ -40,8 +40,10 @@ pub fn prepare_to_connect(socket: &SockRef<'_>, address: SocketAddr) {
         return;
     }
     let parameters = NO_SYN_RETRANSMISSIONS;
-    let (input, length) = ((&raw const parameters).cast(), size_of_val(&parameters) as u32);
-    let (socket, mut written) = (socket.as_raw_socket() as SOCKET, 0);
+    let input = (&raw const parameters).cast();
+    let length = size_of_val(&parameters) as u32;
+    let socket = socket.as_raw_socket() as SOCKET;
+    let mut written = 0;
     // SAFETY: the socket is open. The call is synchronous, reads `parameters` and writes only `written`.
     let status = unsafe {
         WSAIoctl(

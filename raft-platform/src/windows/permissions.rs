@@ -154,8 +154,10 @@ struct SecurityDescriptor(LocalMemory);
 impl SecurityDescriptor {
     fn of(file: &fs::File) -> io::Result<SecurityDescriptor> {
         let mut memory = LocalMemory(null_mut());
-        let (handle, wanted) = (file.as_raw_handle(), DACL_SECURITY_INFORMATION);
-        let (no_sid, no_acl) = (null_mut(), null_mut());
+        let handle = file.as_raw_handle();
+        let wanted = DACL_SECURITY_INFORMATION;
+        let no_sid = null_mut();
+        let no_acl = null_mut();
         // SAFETY: the handle is open, and the function writes only the pointer to the descriptor.
         check_code(unsafe {
             GetSecurityInfo(handle, SE_FILE_OBJECT, wanted, no_sid, no_sid, no_acl, no_acl, &raw mut memory.0)
@@ -174,7 +176,8 @@ impl SecurityDescriptor {
 
     /// Whether the ACL does not inherit from that of the parent directory.
     fn is_protected(&self) -> io::Result<bool> {
-        let (mut control, mut revision) = (0, 0);
+        let mut control = 0;
+        let mut revision = 0;
         // SAFETY: the descriptor is valid, and the function writes two integers.
         check(unsafe { GetSecurityDescriptorControl(self.0.0, &raw mut control, &raw mut revision) })?;
         Ok(control & SE_DACL_PROTECTED != 0)
@@ -183,14 +186,17 @@ impl SecurityDescriptor {
     /// Replaces the ACL of a file or directory, and whether it is protected. The content of a directory
     /// inherits the new ACL.
     fn apply_to(&self, file: &fs::File) -> io::Result<()> {
-        let (mut is_present, mut acl, mut is_default) = (0, null_mut(), 0);
+        let mut is_present = 0;
+        let mut acl = null_mut();
+        let mut is_default = 0;
         let protection = if self.is_protected()? {
             PROTECTED_DACL_SECURITY_INFORMATION
         } else {
             UNPROTECTED_DACL_SECURITY_INFORMATION
         };
         let changed = DACL_SECURITY_INFORMATION | protection;
-        let (descriptor, handle) = (self.0.0, file.as_raw_handle());
+        let descriptor = self.0.0;
+        let handle = file.as_raw_handle();
         // SAFETY: the ACL points into the descriptor, which is valid, and the handle is open.
         unsafe {
             check(GetSecurityDescriptorDacl(
@@ -216,8 +222,11 @@ fn make_private(file: &fs::File) -> io::Result<()> {
 fn current_user_sid() -> io::Result<String> {
     // A `TOKEN_USER`, followed by its identifier of at most 68 bytes.
     let mut buffer = [0_usize; 32];
-    let (user, size) = (buffer.as_mut_ptr().cast::<TOKEN_USER>(), size_of::<[usize; 32]>() as u32);
-    let (mut token, mut written, mut text) = (null_mut(), 0, null_mut());
+    let user = buffer.as_mut_ptr().cast::<TOKEN_USER>();
+    let size = size_of::<[usize; 32]>() as u32;
+    let mut token = null_mut();
+    let mut written = 0;
+    let mut text = null_mut();
     // SAFETY: each result is used only after the call that writes it has succeeded. The buffer is aligned for
     // a `TOKEN_USER`, and the text ends with a zero.
     unsafe {

@@ -67,7 +67,8 @@ impl ProcessTree {
     pub fn is_running(&mut self) -> bool {
         let Some(Watchdog(job)) = &self.0 else { return false };
         let mut counts = JOBOBJECT_BASIC_ACCOUNTING_INFORMATION::default();
-        let (class, size) = (JobObjectBasicAccountingInformation, size_of_val(&counts) as u32);
+        let class = JobObjectBasicAccountingInformation;
+        let size = size_of_val(&counts) as u32;
         // SAFETY: the handle is open, and the structure is the one that this class expects.
         unsafe {
             QueryInformationJobObject(job.as_raw_handle(), class, (&raw mut counts).cast(), size, null_mut());
