@@ -70,7 +70,8 @@ impl Running {
 
     /// Revokes all leases, and accepts no new ones. Waits for the cluster for `limit` at most.
     pub(crate) fn close_leases(&self, limit: Duration) -> BoxFuture<'static, Result<(), Failure>> {
-        let (revoke, closing) = (self.store.close_leases(limit), Arc::clone(&self.closing));
+        let revoke = self.store.close_leases(limit);
+        let closing = Arc::clone(&self.closing);
         self.spawn(async move {
             let _earlier_calls_have_ended = closing.lock().await;
             revoke.await;

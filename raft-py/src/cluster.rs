@@ -99,7 +99,8 @@ impl Cluster {
             Some(Wait::While(wanted)) => Some(wanted),
             None => None,
         };
-        let (store, check) = (self.open(py)?.store, while_wanted(wanted.as_ref()));
+        let store = self.open(py)?.store;
+        let check = while_wanted(wanted.as_ref());
         let result = blocking_while(py, options, check, |call| store.call(call, async |it| work(it).await))?;
         convert(py, result)
     }
@@ -243,12 +244,15 @@ impl Cluster {
         timeout: Option<f64>,
         wait: Option<Wait>,
     ) -> Outcome {
-        let (Text(path), Text(json), options) = (path, json, options(py, timeout, consistency)?);
+        let Text(path) = path;
+        let Text(json) = json;
+        let options = options(py, timeout, consistency)?;
         let convert =
             |py: Python<'_>, text: String| Ok(read(py, &text, || "the response".to_owned())?.unbind());
         if wait.is_none() && method == "GET" && path == "/api/members" {
             // A node knows its members without a request.
-            let (store, request) = (self.open(py)?.store, Request::Get { path: &path });
+            let store = self.open(py)?.store;
+            let request = Request::Get { path: &path };
             return convert(py, blocking(py, options, |call| Requests::request(&store, request, call))?);
         }
         let work = |store: Store| async move { store.request(named(&method, &path, &json)).await };
@@ -309,7 +313,8 @@ impl Cluster {
 
     /// Renews the lease of a key that was set with a TTL, by a request that was sent `age` seconds ago.
     fn adopt(&self, py: Python<'_>, request: LeaseRequest, lease: u64, age: f64) -> PyResult<Lease> {
-        let (id, age) = (LeaseId(lease), Duration::from_secs_f64(age.max(0.0)));
+        let id = LeaseId(lease);
+        let age = Duration::from_secs_f64(age.max(0.0));
         let adopted = self.in_background(py, |running| leases::adopt(running, request, id, age))?;
         adopted.map_err(|failure| to_py_err(py, failure))
     }
@@ -318,7 +323,8 @@ impl Cluster {
     /// stops waiting or the cluster is unavailable, this continues in the background.
     fn revoke(&self, py: Python<'_>, lease: &Lease, timeout: f64, wait: Option<Wait>) -> Outcome {
         let limit = options(py, Some(timeout), None)?.timeout.unwrap_or(Duration::MAX);
-        let (id, lease) = (LeaseId(lease.id()), lease.upgrade());
+        let id = LeaseId(lease.id());
+        let lease = lease.upgrade();
         let revoked = self.in_background(py, |running| {
             let store = running.store.with_timeout(limit);
             running.spawn(async move {

@@ -29,7 +29,8 @@ pub(crate) fn apply_batch<'py>(
     commands: Vec<&[u8]>,
     apply: impl Fn(usize, &[u8]) -> PyResult<Bound<'py, PyBytes>>,
 ) -> PyResult<Vec<u8>> {
-    let (mut results, mut size) = (Vec::new(), 0);
+    let mut results = Vec::new();
+    let mut size = 0;
     for (position, command) in commands.into_iter().enumerate() {
         let result = apply(position, command)?;
         size += result.as_bytes().len();

@@ -186,7 +186,8 @@ struct LossReport {
 
 impl Drop for LossReport {
     fn drop(&mut self) {
-        let (lost, kept) = (self.lost.lock().take(), &self.registration.kept);
+        let lost = self.lost.lock().take();
+        let kept = &self.registration.kept;
         let is_lost = kept.lose();
         let (Some(lost), is_closed) = (lost.filter(|_| is_lost), kept.is_closed()) else { return };
         let call = move |py: Python<'_>| {

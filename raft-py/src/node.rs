@@ -46,12 +46,14 @@ fn objects_of(
     let python = warn.py().version_info();
     hosts.iter().try_fold(machine::Machine::store(), |objects, (host, code)| {
         let machine = Machine::new(host)?;
-        let (inspected, unencodable) = (machine.clone(), Arc::clone(&machine.unencodable));
+        let inspected = machine.clone();
+        let unencodable = Arc::clone(&machine.unencodable);
         let mut object =
             machine.clone().into_machine().with_code(*code).with_inspector(move |it| inspected.inspect(it));
         object = object.with_unverified_commands(move || std::mem::take(&mut *unencodable.lock()));
         if !machine.is_on_disk {
-            let (warn, wants_snapshot) = (warn.clone().unbind(), wants_snapshot.clone().unbind());
+            let warn = warn.clone().unbind();
+            let wants_snapshot = wants_snapshot.clone().unbind();
             let warn = move |text: String| {
                 interpreter_access::attach(|py| drop(warn.call1(py, (text,))));
             };

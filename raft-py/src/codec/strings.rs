@@ -56,7 +56,8 @@ pub(super) fn to_ascii(json: &[u8]) -> Vec<u8> {
 /// Reads the rest of a string after its opening quote. Returns its content, and the length up to and with the
 /// closing quote.
 pub(super) fn read(text: &[u8]) -> Option<(Vec<u8>, usize)> {
-    let (mut content, mut at) = (Vec::new(), 0);
+    let mut content = Vec::new();
+    let mut at = 0;
     loop {
         let plain = plain_length(&text[at..]);
         content.extend_from_slice(&text[at..at + plain]);

@@ -17,8 +17,11 @@ pub(super) fn find_excess(text: &[u8]) -> Option<Excess> {
     if text.len() as i64 <= MAX_DEPTH {
         return None;
     }
-    let (mut at, mut depth, mut digits) = (0, 0, 0);
-    let (mut found, mut unterminated_until) = (None, 0);
+    let mut at = 0;
+    let mut depth = 0;
+    let mut digits = 0;
+    let mut found = None;
+    let mut unterminated_until = 0;
     while let Some(&byte) = text.get(at) {
         if byte == b'"' && at >= unterminated_until {
             match end_of_string(text, at + 1) {
