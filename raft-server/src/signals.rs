@@ -88,7 +88,8 @@ impl Signals {
                 None => {}
             }
             self.last = Some(Instant::now());
-            (self.last_kind, self.was_ctrl_c) = (kind, is_ctrl_c);
+            self.last_kind = kind;
+            self.was_ctrl_c = is_ctrl_c;
             return;
         }
     }

@@ -198,7 +198,8 @@ pub(super) fn state_machine_result(response: Bytes, output: OutputFormat) -> Vec
 /// Formats the status of the endpoints and of the other members. Scripts rely on `nodes` having one entry for
 /// each endpoint. There is no verdict on the nodes of several clusters.
 pub(super) fn status(cluster: &ClusterStatus, is_one_cluster: bool, output: OutputFormat) -> Vec<u8> {
-    let (views, others) = (&cluster.endpoints[..], &cluster.other_members[..]);
+    let views = &cluster.endpoints[..];
+    let others = &cluster.other_members[..];
     match output {
         OutputFormat::Text if is_one_cluster => table(&[views, others].concat()).into_bytes(),
         OutputFormat::Text => table_and_notes(&[views, others].concat()).0.into_bytes(),

@@ -120,7 +120,8 @@ impl LocalCluster {
                     self.report(ended).await?;
                     agreement = Box::pin(self.agreement());
                     no_leader_timer = Box::pin(sleep(NO_LEADER_REPORT_DELAY));
-                    (agreed, explained) = (false, false);
+                    agreed = false;
+                    explained = false;
                 }
                 // Any node that runs without a child process was restarted by the user.
                 () = &mut all_unreachable, if self.nodes.is_empty() && !self.waits_for_nodes() => {

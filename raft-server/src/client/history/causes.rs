@@ -171,7 +171,8 @@ impl<'a> OutageEvidence<'a> {
     /// Returns the fault that the leader's disk had at this time. A full disk may hang too, so it comes
     /// first.
     fn disk_fault_at(&self, at_us: u64) -> Option<OutageCause> {
-        let (mut full, mut hung) = (None, None);
+        let mut full = None;
+        let mut hung = None;
         for MemberEvent { note, .. } in self.leader_events().take_while(|event| event.at_us <= at_us) {
             match note.happening {
                 HistoryEvent::DiskFull { .. } if note.cause() == Some(EventCause::DataGone) => {
