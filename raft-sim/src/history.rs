@@ -304,7 +304,9 @@ impl History {
             _ => {}
         }
         self.latest_revision = self.latest_revision.max(index);
-        (known.reported, known.index, known.answered) = (Some(reported), index, Some(self.now));
+        known.reported = Some(reported);
+        known.index = index;
+        known.answered = Some(self.now);
     }
 
     /// Checks all responses against the commands that the log executed, and checks that each key behaved like

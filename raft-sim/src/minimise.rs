@@ -34,7 +34,9 @@ pub fn minimise_forcing(seed: u64, options: &Options, forced: &[Fault]) -> Optio
             let mut candidate = smallest.clone();
             candidate.without.extend(group);
             if let Some(found) = tries(&candidate) {
-                (smallest, failing, has_shrunk) = (candidate, found, true);
+                smallest = candidate;
+                failing = found;
+                has_shrunk = true;
             }
         }
         if !has_shrunk || step > 1 {
@@ -47,7 +49,9 @@ pub fn minimise_forcing(seed: u64, options: &Options, forced: &[Fault]) -> Optio
         let candidate = Options { operations: Some(operations - cut), ..smallest.clone() };
         match tries(&candidate) {
             Some(found) => {
-                (operations, smallest, failing) = (operations - cut, candidate, found);
+                operations -= cut;
+                smallest = candidate;
+                failing = found;
                 cut = cut.min(operations / 2);
             }
             None => cut /= 2,

@@ -50,7 +50,8 @@ pub(crate) fn is_later_fragment(entry: &Entry) -> bool {
 /// The first command of an object's last batch whose records are complete in a log.
 pub(crate) fn last_recorded_batch<'a>(log: impl Iterator<Item = &'a Entry>, name: &str) -> LogIndex {
     let prefix = |tag| [&[0xff, tag, name.len() as u8], name.as_bytes()].concat();
-    let (mut begun, mut complete) = (None, None);
+    let mut begun = None;
+    let mut complete = None;
     for entry in log {
         let Payload::Command(command) = &entry.payload else { continue };
         let command = machine_command(&command.data).unwrap_or_default();

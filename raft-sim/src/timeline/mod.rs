@@ -275,7 +275,8 @@ impl Timeline {
             .collect();
         queued.sort_by_key(|flight| flight.arrives);
         if let Some(flight) = queued.get_mut(position) {
-            (flight.lost, flight.dropped) = (true, now);
+            flight.lost = true;
+            flight.dropped = now;
         }
     }
 

@@ -160,7 +160,8 @@ impl World {
     /// Sends one request to this server, without deduplication or retries. The first client sends it, so that
     /// one must have no operations of its own.
     pub(super) fn ask_once(&mut self, at: usize, kind: OperationKind) {
-        let (client, operation) = (0, self.history.ask(kind, self.now));
+        let client = 0;
+        let operation = self.history.ask(kind, self.now);
         self.clients.clients[client].protection = Deduplication::None;
         self.log_story(|| format!("client {client} asks n{} for operation {operation}: {kind:?}", at + 1));
         let question = self.question(client, operation, kind);

@@ -42,7 +42,8 @@ impl Clock {
 
     pub(crate) fn run_at(&mut self, now: Time, rate: u64) {
         self.showed = self.read(now).as_micros();
-        (self.at, self.rate) = (now, rate);
+        self.at = now;
+        self.rate = rate;
     }
 }
 

@@ -111,7 +111,8 @@ impl World {
 
     fn set_route(&mut self, from: usize, peer: &NodeId, route: PeerRoute) {
         if let Some(dialer) = self.nodes[from].dialers.by_name.get_mut(peer) {
-            (dialer.route, dialer.ends) = (route, None);
+            dialer.route = route;
+            dialer.ends = None;
             return self.schedule_search(from, peer);
         }
         self.dialers_created += 1;
@@ -205,7 +206,8 @@ impl World {
             if self.links.has_dial_timeouts { PeerRoute::MAX_BACKOFF } else { PeerRoute::INITIAL_BACKOFF };
         let dialer = self.dialer(from, peer);
         let backoff = dialer.backoff;
-        (dialer.failures, dialer.backoff) = (dialer.failures + 1, max.min(backoff * 2));
+        dialer.failures += 1;
+        dialer.backoff = max.min(backoff * 2);
         self.schedule_attempt(from, peer, backoff);
         let consensus = self.nodes[from].replica.as_ref().expect("it has dialers").consensus();
         if consensus.awaits_handshakes() {
@@ -237,7 +239,8 @@ impl World {
         if !self.runs_as(to, peer) || self.refuses_release(from, to) {
             return Err(None);
         }
-        let (name, acceptor) = (&self.nodes[from].id, &self.nodes[to]);
+        let name = &self.nodes[from].id;
+        let acceptor = &self.nodes[to];
         let caller = PeerProcess { address: self.nodes[from].advertised.clone(), ..self.process_on(from) };
         let route = acceptor.replica.as_ref().expect("it runs").consensus().route_to(name);
         let connected = acceptor.dialers.by_name.get(name).and_then(|dialer| dialer.connected.as_ref());
@@ -249,14 +252,18 @@ impl World {
     }
 
     fn open(&mut self, from: usize, to: usize) {
-        let (peer, process) = (self.nodes[to].id.clone(), self.process_on(to));
+        let peer = self.nodes[to].id.clone();
+        let process = self.process_on(to);
         let address = process.address.clone();
         let dialer = self.dialer(from, &peer);
-        (dialer.host, dialer.connected, dialer.backoff) =
-            (Some(to), Some(process), PeerRoute::INITIAL_BACKOFF);
+        dialer.host = Some(to);
+        dialer.connected = Some(process);
+        dialer.backoff = PeerRoute::INITIAL_BACKOFF;
         self.schedule_search(from, &peer);
         let link = self.network.link(from, to);
-        (link.is_open, link.is_dead, link.last_arrival) = (true, false, Time::ZERO);
+        link.is_open = true;
+        link.is_dead = false;
+        link.last_arrival = Time::ZERO;
         link.leads_to = (self.nodes[to].generation, self.nodes[to].release);
         link.stream += 1;
         for namesake in 0..self.nodes.len() {
@@ -290,7 +297,8 @@ impl World {
         let dialer = self.dialer(from, peer);
         let Some(to) = dialer.connected.take().and(dialer.host) else { return };
         let link = self.network.link(from, to);
-        (link.is_open, link.is_dead) = (false, true);
+        link.is_open = false;
+        link.is_dead = true;
         self.enqueue_event(from, Event::Disconnected { peer: peer.clone(), process_died });
     }
 

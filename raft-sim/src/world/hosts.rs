@@ -75,7 +75,8 @@ impl World {
         let at = self.nodes.iter().position(is_unused).expect("the world has enough hosts");
         let number = self.disaster().rng.next();
         let id = name.unwrap_or_else(|| NodeId::new(&format!("new{}", number % 1_000_000)).expect("valid"));
-        let (release, incarnation) = (self.nodes[at].release, Incarnation(number));
+        let release = self.nodes[at].release;
+        let incarnation = Incarnation(number);
         self.nodes[at] = Node { release, incarnation, is_in_use: true, ..Node::new(at, id, false) };
         self.assign_new_address(at);
         self.log_story(|| format!("n{} is a new host", at + 1));
@@ -84,7 +85,8 @@ impl World {
 
     pub(super) fn assign_new_address(&mut self, at: usize) {
         let address = format!("host{}:1", self.disaster().rng.next() % 1_000_000_000);
-        (self.nodes[at].address, self.nodes[at].advertised) = (address.clone(), address);
+        self.nodes[at].address = address.clone();
+        self.nodes[at].advertised = address;
     }
 
     /// Prepares a host with a copy of a member's data directory.

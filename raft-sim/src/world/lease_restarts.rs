@@ -277,7 +277,8 @@ impl LeaseRun {
         for id in 1..=rng.between(1, 4) {
             let (min, max) = if has_long_lease && id == 1 { (61_000, 100_000) } else { (2000, 8000) };
             let ttl = Duration::from_millis(rng.between(min, max));
-            let (is_unrenewed_ttl, renewals_left) = (rng.one_in(2), rng.below(3) * 6);
+            let is_unrenewed_ttl = rng.one_in(2);
+            let renewals_left = rng.below(3) * 6;
             let lease = TrackedLease { ttl, is_unrenewed_ttl, renewals_left, pending: None, renewed: None };
             leases.insert(LeaseId(id), lease);
         }

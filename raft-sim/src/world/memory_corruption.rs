@@ -81,7 +81,8 @@ impl World {
             self.log_story(|| format!("n{} will hold another entry {}", to + 1, other.index));
             self.counts.damaged += 1;
             append.entries[place] = other.clone();
-            (self.nodes[to].corrupt_entry, self.nodes[to].is_divergence_detected) = (Some(other), false);
+            self.nodes[to].corrupt_entry = Some(other);
+            self.nodes[to].is_divergence_detected = false;
         }
     }
 

@@ -26,7 +26,8 @@ enum Outcome {
 impl World {
     pub(super) fn try_repair(&mut self, objects: &[usize]) {
         let Some(leader) = self.latest_leader().and_then(|node| node.replica.as_ref()) else { return };
-        let (members, level) = (leader.consensus().configuration(), leader.consensus().level());
+        let members = leader.consensus().configuration();
+        let level = leader.consensus().level();
         let priority =
             |at: usize| members.members().find(|it| *it.0 == self.nodes[at].id).map(|it| it.1.priority);
         let mut voters = self.running_members(true);

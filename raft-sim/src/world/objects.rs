@@ -223,7 +223,8 @@ impl World {
         }
         for copy in &node.copies {
             let mut speed = copy.thread.speed();
-            (speed.hangs, speed.will_fail) = (false, false);
+            speed.hangs = false;
+            speed.will_fail = false;
             speed.longest = speed.longest.min(if self.healed_at.is_some() {
                 MAX_FAST_BATCH_MICROS
             } else {

@@ -78,8 +78,9 @@ impl World {
         node.pending_requests.clear();
         node.has_power = true;
         node.reported_levels.clear();
-        (node.cluster_level, node.incarnation, node.is_notified) =
-            (stored.level(), stored.incarnation(), false);
+        node.cluster_level = stored.level();
+        node.incarnation = stored.incarnation();
+        node.is_notified = false;
         node.wakes_at = None;
         node.paused_until = Time::ZERO;
         node.memory = Memory::replying_late(self.plan.answers_late);
@@ -362,7 +363,8 @@ impl World {
                 self.checks.on_rpc_response(&self.nodes[at].server().expect("it is up"), &reply);
             }
             Action::Renewed { incarnation } => {
-                (self.nodes[at].incarnation, self.nodes[at].is_notified) = (incarnation, false);
+                self.nodes[at].incarnation = incarnation;
+                self.nodes[at].is_notified = false;
                 self.checks.renewed(&self.nodes[at].server().expect("it is up"));
                 self.redial(at);
             }
@@ -394,7 +396,8 @@ impl World {
         self.trace.note(self.now, format_args!("{notice:?}"));
         match notice {
             Notice::RoleChanged { role: Role::Leader, .. } => {
-                (self.counts.leaders, self.leases_since) = (self.counts.leaders + 1, self.now);
+                self.counts.leaders += 1;
+                self.leases_since = self.now;
             }
             Notice::SnapshotInstalled { .. } => self.counts.installed += 1,
             Notice::Failed { reason } => {
@@ -513,7 +516,8 @@ impl World {
         self.end_streams(at, death);
         self.interrupt_background_op(at);
         let node = &mut self.nodes[at];
-        (node.replica, node.dialers) = (None, Dialers::default());
+        node.replica = None;
+        node.dialers = Dialers::default();
         node.has_power = death != CrashKind::Power;
         node.inbox.clear();
         node.wakes_at = None;

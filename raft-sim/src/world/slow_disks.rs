@@ -40,7 +40,8 @@ impl World {
         };
         let mut world = World::new(seed, plan, options, None);
         world.links.is_adaptive = true;
-        let (delay, slow_one_in) = (rng.between(50_000, 1_000_000), [1, 1, 2, 8][rng.index(4)]);
+        let delay = rng.between(50_000, 1_000_000);
+        let slow_one_in = [1, 1, 2, 8][rng.index(4)];
         for node in world.nodes.iter_mut().filter(|node| node.at == 0 || rng.one_in(slow_one_in)) {
             node.flush_delay = delay;
         }

@@ -116,7 +116,8 @@ impl World {
         self.await_verdicts();
         for copy in self.running_members(false).into_iter().flat_map(|at| &self.nodes[at].copies) {
             let mut speed = copy.thread.speed();
-            (speed.corruption, speed.code) = (0, Some(copy.version.into()));
+            speed.corruption = 0;
+            speed.code = Some(copy.version.into());
         }
         let is_quiet = self.snapshot_until(|world| world.reporters() == 0);
         assert!(is_quiet, "False Alarm: intact replicas are reported as different");
