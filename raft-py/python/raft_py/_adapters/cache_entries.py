@@ -132,7 +132,8 @@ def encode(value: Any) -> bytes | int:
     """Returns the content of an entry."""
     if type(value) is int and -(2**63) <= value < 2**63:
         return value
-    if len(content := pickled(value)) <= _MAX_UNCOMPRESSED_BYTES or not _is_compressible(content):
+    content = pickled(value)
+    if len(content) <= _MAX_UNCOMPRESSED_BYTES or not _is_compressible(content):
         return content
     decompressed = _CallWhenLoaded(zlib.decompress, zlib.compress(content, zlib.Z_BEST_SPEED))
     return min(content, pickled(_CallWhenLoaded(pickle.loads, decompressed)), key=len)

@@ -51,7 +51,8 @@ class Chord:
 
     def add_part(self, task_id: str, result: str | bytes) -> Header | None:
         """Stores the first result of a task. Returns the header if this task has completed it."""
-        part = Key(own := self._key("parts", str(task_id)))
+        own = self._key("parts", str(task_id))
+        part = Key(own)
         operations = [
             first_match([([part.absent], [part.set(result, lease=self._renewed_lease())])]),
             Key(self._key("size")).get(),

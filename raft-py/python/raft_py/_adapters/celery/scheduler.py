@@ -33,7 +33,8 @@ class RaftScheduler(Scheduler):
     _has_logged_wait = False
 
     def setup_schedule(self) -> None:
-        if not isinstance(transport := self.connection.transport, RaftTransport):
+        transport = self.connection.transport
+        if not isinstance(transport, RaftTransport):
             raise ConfigError(f"the broker is {self.connection.as_uri()}: RaftScheduler needs a raft:// URL")
         self._keys = Namespace(transport.url, self.connection.transport_options)
         ttl = self.connection.transport_options.get("claim_ttl", Channel.claim_ttl)

@@ -49,7 +49,8 @@ def _mingle(step: Any, original: Callable[..., None], consumer: Any) -> None:
 
 def _prepare_consumers(step: Any, original: Callable[..., None], consumer: Any) -> None:
     """Wraps the step in which a worker declares its queues."""
-    if not isinstance(transport := consumer.connection.transport, RaftTransport):
+    transport = consumer.connection.transport
+    if not isinstance(transport, RaftTransport):
         return original(step, consumer)
     # The solo pool ignores `--concurrency`, and only `--autoscale` sets `max_concurrency`.
     concurrency = getattr(consumer.controller, "max_concurrency", None) or consumer.controller.concurrency
