@@ -159,7 +159,8 @@ class BlockingIo:
         watch: Watch = Watch(begin_watch(self._store._calls(), what, max(seconds, _MIN_TIMEOUT), self._check))
         with watch:
             while left := deadline.left():
-                needed -= condition.matches(changes := watch._take_revision(watch.next(left)))
+                changes = watch._take_revision(watch.next(left))
+                needed -= condition.matches(changes)
                 if needed <= 0:
                     return changes
                 if poll is not None and not deadline.left():
@@ -263,7 +264,8 @@ class AsyncIo:
         watch: AsyncWatch = await open_async_watch(self.backend.handle(), what, max(seconds, _MIN_TIMEOUT))
         async with watch:
             while left := deadline.left():
-                needed -= condition.matches(changes := watch._take_revision(await watch.next(left)))
+                changes = watch._take_revision(await watch.next(left))
+                needed -= condition.matches(changes)
                 if needed <= 0:
                     return changes
                 if poll is not None and not deadline.left():
