@@ -109,7 +109,10 @@ class HostingCode:
         if latest is None or not self._is_newer(latest):
             return None
         displaces = latest.is_fallback and latest.loaded < self._loaded and self.can_host
-        return None if displaces and self.claim_as_fallback() else latest
+        if not displaces:
+            return latest
+        has_claimed = self.claim_as_fallback()
+        return None if has_claimed else latest
 
     def withdraw(self, host: CodeRecord) -> None:
         """Returns the node to the code that has hosted it, unless still other code was started."""
@@ -128,8 +131,10 @@ class HostingCode:
         self._write(_HOSTING, self._own)
         latest = self._read(_LATEST)
         # A process with more objects has to displace this one from now on.
-        if latest and latest.code == self._accepted != self._code and self._write(_LATEST, self._own):
-            self._accepted = self._code
+        if latest and latest.code == self._accepted != self._code:
+            is_written = self._write(_LATEST, self._own)
+            if is_written:
+                self._accepted = self._code
 
     def newer(self) -> CodeRecord | None:
         """Returns the latest code, if it was started later, and this process lacks it."""

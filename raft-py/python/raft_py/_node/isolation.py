@@ -72,7 +72,8 @@ def isolated_arguments(node_id: str, port: int, is_ephemeral: bool) -> dict[str,
 def _shared_port(directory: Path) -> int:
     """Returns the port that the first process has chosen."""
     with tempfile.TemporaryDirectory(dir=directory) as scratch, contextlib.suppress(FileExistsError):
-        (choice := Path(scratch, "port")).write_text(str(free_ports(1)[0]))
+        choice = Path(scratch, "port")
+        choice.write_text(str(free_ports(1)[0]))
         os.link(choice, directory / "port")
     return int((directory / "port").read_text())
 
