@@ -51,7 +51,8 @@ def resolve_call(function: Any, arguments: tuple[Any, ...], named: Any) -> tuple
     if type(function) is not FunctionType or context.mode:
         return None, arguments, None
     if (method := signature_of(function)) is not None and method.wrapper is function and arguments:
-        route = method.route(arguments[0], rest := arguments[1:], named)
+        rest = arguments[1:]
+        route = method.route(arguments[0], rest, named)
         if route is not None and not route[0].is_standalone:
             return method, rest, route
     return function, arguments, None

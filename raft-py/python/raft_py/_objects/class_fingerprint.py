@@ -80,7 +80,8 @@ class _CodeCollector:
         return is_new
 
     def _source_of(self, space: _Namespace) -> ModuleSource | None:
-        if not isinstance(file := space.get("__file__"), str):
+        file = space.get("__file__")
+        if not isinstance(file, str):
             return None
         if file not in self._sources:
             self._sources[file] = ModuleSource.read(Path(file))

@@ -78,7 +78,8 @@ class ClassRegistry:
         return value
 
     def _note_removed(self, kind: type, name: str) -> None:
-        if name not in (known := self.removed_fields.get(kind, ())):
+        known = self.removed_fields.get(kind, ())
+        if name not in known:
             self.removed_fields[kind] = tuple(sorted((*known, name)))
             warn_visibly_once(
                 f"The stored state has {kind.__name__}.{name}, which is no longer a field. It stays an "

@@ -65,7 +65,8 @@ def unshared_in(state: object) -> set[int]:
     counts: Counter[int] = Counter()
     pending = [state]
     while pending:
-        counts[id(value := pending.pop())] += 1
+        value = pending.pop()
+        counts[id(value)] += 1
         if counts[id(value)] == 1 and not isinstance(value, (type, FunctionType, ModuleType)):
             pending += filter(gc.is_tracked, gc.get_referents(value))
     return {key for key, count in counts.items() if count == 1}

@@ -67,7 +67,8 @@ def _attributes(value: object) -> dict[Any, Any]:
     for base in type(value).__mro__[:-1]:
         members = vars(base)
         for name in list(members) if "__slots__" in members else ["__dict__"]:
-            if type(member := members.get(name)) in (GetSetDescriptorType, MemberDescriptorType):
+            member = members.get(name)
+            if type(member) in (GetSetDescriptorType, MemberDescriptorType):
                 with contextlib.suppress(AttributeError):  # The slot is not set.
                     content = member.__get__(value)  # type: ignore[union-attr]
                     if not name.startswith("__"):

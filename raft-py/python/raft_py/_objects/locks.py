@@ -92,8 +92,10 @@ class ReplLockManager:
         self._pending_releases.discard(lock_id)
 
     def _retry_releases(self) -> None:
+        if not self._pending_releases:
+            return
         # Do not wait for `try_acquire`: the other locks have to be renewed in time.
-        if not self._pending_releases or not self._acquire_lock.acquire(blocking=False):
+        if not self._acquire_lock.acquire(blocking=False):
             return
         try:
             for lock_id in list(self._pending_releases):
@@ -154,7 +156,9 @@ def _renew(reference: weakref.ref[ReplLockManager]) -> None:
             if manager._extend(manager._self_id, now, now + manager._seconds) == 0:
                 manager._renewer_lock.release()
                 # A lock that was taken meanwhile still counts on this thread.
-                if not (manager._has_any() and manager._renewer_lock.acquire(blocking=False)):
+                if not manager._has_any():
+                    return
+                if not manager._renewer_lock.acquire(blocking=False):
                     return
         except NotRunningError:
             manager._renewer_lock.release()

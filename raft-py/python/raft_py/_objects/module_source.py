@@ -94,7 +94,8 @@ def _top_level_nodes(statement: ast.stmt) -> Iterator[ast.AST]:
     """Walks a statement, without entering functions, classes and comprehensions."""
     pending: list[ast.AST] = [statement]
     while pending:
-        yield (node := pending.pop())
+        node = pending.pop()
+        yield node
         if not isinstance(node, (*_DEFINITIONS, ast.Lambda, ast.comprehension)):
             pending.extend(ast.iter_child_nodes(node))
 

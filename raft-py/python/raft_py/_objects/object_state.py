@@ -164,11 +164,13 @@ class ObjectState:
             first.pop(name, None)
         if version >= (setting(self._part, "version") or 1) or not has_method(self._part, "run_version"):
             self._warn_if_renamed(state.keys() - first.keys(), first.keys() - state.keys())
-        self._take_extras(new := first | state)
+        new = first | state
+        self._take_extras(new)
         if new and not hasattr(self._part, "__dict__"):
             raise TypeError(f"the stored state has {', '.join(new)}: keep it in __slots__")
+        attributes = getattr(self._part, "__dict__", {})
         # Other threads may read the object meanwhile, so it never lacks an attribute.
-        (attributes := getattr(self._part, "__dict__", {})).update(new)
+        attributes.update(new)
         for name in attributes.keys() - new.keys():
             del attributes[name]
 

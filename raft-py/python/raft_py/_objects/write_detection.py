@@ -29,7 +29,8 @@ def _reachable(kind: type, name: str) -> Iterator[Any]:
     while pending:
         current = pending.pop()
         for base in kind.__mro__:
-            yield (member := vars(base).get(current))
+            member = vars(base).get(current)
+            yield member
             used = {_mangled(base, found) for found in _members_used(member)} - seen
             seen |= used
             pending += used
