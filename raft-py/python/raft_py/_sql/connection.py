@@ -341,8 +341,10 @@ class Connection:
             readers = self._readers
             if writer is not None and writer.failure is Failure.CORRUPT_FILE:
                 raise sqlite3.OperationalError(writer.failure_reason)
-            if readers is not None and (acquired := readers.acquire()) is not None:
-                return readers, acquired
+            if readers is not None:
+                acquired = readers.acquire()
+                if acquired is not None:
+                    return readers, acquired
             self._await_open()
 
     def _read_error(self, error: Exception, refusal: str) -> Exception:

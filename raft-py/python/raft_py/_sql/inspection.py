@@ -39,7 +39,8 @@ def read_rows(
         raise BadRequestError("a Database takes either the name of one table, or an SQL statement")
     if path:
         sql = 'SELECT * FROM "{}"'.format(path[0].replace('"', '""'))
-    if pool is None or (reader := pool.acquire(is_for_inspection=True)) is None:
+    reader = None if pool is None else pool.acquire(is_for_inspection=True)
+    if pool is None or reader is None:
         raise BadRequestError("the database is not open on this node: retry, or choose another node")
     try:
         with reader.lock, _restricted(pool, reader, seconds) as cursor:
@@ -93,7 +94,8 @@ def _restricted(pool: ReaderPool, reader: Reader, seconds: float) -> Iterator[sq
                 reader.refusal = reader.refusal or reason
                 sqlite.interrupt()
 
-    (timer := threading.Thread(target=interrupt_when_due, name="raft-sql-timeout", daemon=True)).start()
+    timer = threading.Thread(target=interrupt_when_due, name="raft-sql-timeout", daemon=True)
+    timer.start()
     try:
         with contextlib.closing(sqlite.cursor()) as cursor:
             yield cursor

@@ -112,5 +112,7 @@ def migrate(database: OnDisk, version: int | None = None) -> None:
         raise ConfigError(
             f"{host.name} can migrate to versions {host.running} to {host.version}, not {version}"
         )
-    if version > host.running and (reason := binding.apply(version.to_bytes(4, "little"), is_upgrade=True)):
-        raise ConfigError(f"{host.name} stays at version {host.running}: {reason.decode()}")
+    if version > host.running:
+        reason = binding.apply(version.to_bytes(4, "little"), is_upgrade=True)
+        if reason:
+            raise ConfigError(f"{host.name} stays at version {host.running}: {reason.decode()}")

@@ -68,7 +68,8 @@ def replay(host: DatabaseHost, request: ReplicaRequest, record: StatementRecord)
                 writer.set_version(version)
             for step in steps:
                 _replay_step(rules, step)
-            if _take_hash(host, rules) != record.changes and host.machine.verify_changes:
+            changes = _take_hash(host, rules)
+            if changes != record.changes and host.machine.verify_changes:
                 raise _HashMismatch
     except Exception as error:
         writer.check()
