@@ -60,7 +60,8 @@ def _is_model(kind: Any) -> bool:
 
 
 def _fields(value: Any) -> dict[str, Any]:
-    if is_pydantic(kind := type(value)):
+    kind = type(value)
+    if is_pydantic(kind):
         return {name: vars(value).get(name) for name in kind.model_fields} | (value.model_extra or {})
     return {field.name: getattr(value, field.name) for field in dataclasses.fields(kind)}
 
@@ -71,7 +72,8 @@ def dump(value: Any) -> Any:
     Raises:
         BadRequestError: `load` would not return the same fields of a pydantic model.
     """
-    if not _is_model(kind := type(value)):
+    kind = type(value)
+    if not _is_model(kind):
         return value
     plain = (
         value.model_dump(mode="json", by_alias=True, round_trip=True) if is_pydantic(kind) else _fields(value)

@@ -175,7 +175,10 @@ class _Semaphore(_Named, Generic[_Permit]):
         held: dict[_Permit, tuple[int, object]] = self._held.copy()
         candidates: list[_Permit] = [it for it in reversed(held) if held[it] == (pid, current_owner())]
         candidates += [it for it in held if held[it][0] == pid]
-        return next((permit for permit in candidates if self._held.pop(permit, None)), None)
+        for permit in candidates:
+            if self._held.pop(permit, None):
+                return permit
+        return None
 
 
 class Semaphore(_Semaphore[Lock]):
