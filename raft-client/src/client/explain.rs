@@ -143,8 +143,9 @@ impl Client {
         known.extend(views.iter().filter_map(|view| view.status.as_ref().ok()));
         let mut seen = BTreeMap::new();
         for status in known {
-            if let Some(address) = own_address(status)
-                && let Some(other) = seen.insert((&status.cluster_id, &status.node_id), address)
+            let Some(address) = own_address(status) else { continue };
+            let earlier = seen.insert((&status.cluster_id, &status.node_id), address);
+            if let Some(other) = earlier
                 && other != address
             {
                 return Err(ClientError::InvalidInput(format!(

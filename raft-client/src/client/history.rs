@@ -96,10 +96,17 @@ impl Client {
         all.extend(self.fetch_histories(probes).await);
         // Two endpoints may be names of one node.
         let mut runs = std::collections::BTreeSet::new();
-        all.retain(|asked| {
-            asked.report.iter().all(|report| runs.insert((report.node_id.clone(), report.run)))
-        });
-        Ok(all)
+        let mut distinct = Vec::new();
+        for asked in all {
+            let is_new = match &asked.report {
+                Ok(report) => runs.insert((report.node_id.clone(), report.run)),
+                Err(_) => true,
+            };
+            if is_new {
+                distinct.push(asked);
+            }
+        }
+        Ok(distinct)
     }
 
     async fn fetch_histories(&self, probes: Vec<Probe>) -> Vec<MemberHistory> {

@@ -156,7 +156,8 @@ impl ConnectionDriver {
             if self.out.is_empty() {
                 let arrived = self.queue.poll_recv_many(cx, &mut self.jobs, MAX_SEND_BATCH);
                 if !self.jobs.is_empty() {
-                    if !std::mem::replace(&mut self.has_waited, true) {
+                    if !self.has_waited {
+                        self.has_waited = true;
                         cx.waker().wake_by_ref();
                         return Poll::Pending;
                     }

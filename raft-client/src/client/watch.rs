@@ -324,8 +324,8 @@ impl WatchState {
                 // If one endpoint hangs, the next attempt begins with another.
                 self.next = self.next.wrapping_add(1);
                 self.foreign_endpoints.clear();
-                let has_forgotten =
-                    !std::mem::take(&mut self.compacted_endpoints).is_empty() || none_can_serve;
+                let has_forgotten = !self.compacted_endpoints.is_empty() || none_can_serve;
+                self.compacted_endpoints.clear();
                 return Err(match last {
                     Some(error) if !has_forgotten => error,
                     _ => self.compacted(),
@@ -395,10 +395,11 @@ impl WatchState {
             }
             opened => opened?,
         };
-        if let Some(theirs) = download.cluster.take()
-            && *self.cluster.get_or_insert_with(|| theirs.clone()) != theirs
-        {
-            return Err(self.mark_foreign(endpoint));
+        if let Some(theirs) = download.cluster.take() {
+            let ours = self.cluster.get_or_insert_with(|| theirs.clone());
+            if *ours != theirs {
+                return Err(self.mark_foreign(endpoint));
+            }
         }
         let last_received = Instant::now();
         let stream = self.stream.insert(WatchStream {

@@ -99,8 +99,9 @@ impl Lease {
         lease.shared.runtime.spawn(async move {
             let kept = &shared.registration.kept;
             kept.keep(&shared.store, ttl / 4).await;
+            let was_relied_on = kept.lose();
             // The cluster has chosen the ID. After a restore, it may be that of another lease.
-            if kept.lose() && !kept.is_closed() {
+            if was_relied_on && !kept.is_closed() {
                 shared.registration.set_revoked();
             }
         });
@@ -389,7 +390,8 @@ impl Shared {
             return;
         }
         let mut is_logged = self.is_loss_logged.lock();
-        if !std::mem::replace(&mut *is_logged, true) {
+        if !*is_logged {
+            *is_logged = true;
             tracing::warn!(target: LOG_TARGET, "{} was lost: {}", self.subject(), self.cause());
         }
     }

@@ -138,7 +138,8 @@ impl Contender<'_> {
             if self.options.fail_fast || !self.may_retry(&failure) {
                 return Err(failure);
             }
-            if !std::mem::replace(&mut is_reported, true) {
+            if !is_reported {
+                is_reported = true;
                 // The endpoints may be wrong, and the wait may have no timeout.
                 tracing::warn!(target: LOG_TARGET, "the lock {} waits for the cluster: {failure}", self.name);
                 self.options.on_outage.iter().for_each(|report| report(&failure));

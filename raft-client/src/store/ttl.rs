@@ -35,9 +35,10 @@ impl Store {
             let Some(entry) = self.range(range.clone()).await?.items.pop() else { return Ok(Ttl::Missing) };
             let Some(lease) = entry.lease else { return Ok(Ttl::Unlimited) };
             // After a stale read, the key can still have a lease that another node has seen end.
-            if ended.replace(lease) == Some(lease) {
+            if ended == Some(lease) {
                 return Ok(Ttl::Remaining(Duration::ZERO));
             }
+            ended = Some(lease);
             // Without the lease, the key has expired or was set again.
             if let Some(info) = self.lease_info(lease).await? {
                 return Ok(Ttl::Remaining(Duration::from_millis(info.remaining_ms)));

@@ -125,7 +125,9 @@ impl Spawner {
         let mut state = self.0.lock();
         let State::Running(running) = &mut *state else { return };
         let is_in_use = Arc::strong_count(&running.runtime.0) > 1;
-        if !std::mem::replace(&mut running.was_used, is_in_use) && !is_in_use {
+        let was_used = running.was_used;
+        running.was_used = is_in_use;
+        if !was_used && !is_in_use {
             *state = State::Idle;
         }
     }

@@ -140,7 +140,8 @@ impl<J: Send + 'static> JobThread<J> {
 
     /// Adds a job to the queue. Returns false if the thread has ended.
     pub fn give(&self, job: J) -> bool {
-        self.jobs.as_ref().is_some_and(|jobs| jobs.send(job).is_ok())
+        let Some(jobs) = &self.jobs else { return false };
+        jobs.send(job).is_ok()
     }
 }
 

@@ -125,11 +125,15 @@ impl<'a> Copier<'a> {
         let mut waits = false;
         while !is_over() {
             match self.step(&mut watch).await {
-                Ok(()) if std::mem::take(&mut waits) => (self.report)(Progress::Continues),
+                Ok(()) if waits => {
+                    waits = false;
+                    (self.report)(Progress::Continues);
+                }
                 Ok(()) => {}
                 Err(ImportError::Overtaken(reason)) => self.require_full_sync(reason),
                 Err(ImportError::Unavailable(reason)) => {
-                    if !std::mem::replace(&mut waits, true) {
+                    if !waits {
+                        waits = true;
                         (self.report)(Progress::Waits(reason));
                     }
                     sleep(POLL_INTERVAL).await;
@@ -314,12 +318,17 @@ fn first_batch<'a>(known: &KeyIndex, writes: &'a [Write]) -> &'a [Write] {
     let mut keys = BTreeSet::new();
     let mut bytes = 0;
     let mut leased_keys = 0;
-    let fits = |write: &&'a Write| {
+    let mut count = 0;
+    for write in writes.iter().take(MAX_BATCH_WRITES) {
         bytes += write.size();
         leased_keys += usize::from(matches!(write, Write::Put(item) if creates_leased_key(known, item)));
-        keys.insert(write.key()) && bytes <= MAX_BATCH_BYTES && leased_keys <= 1
-    };
-    &writes[..writes.iter().take(MAX_BATCH_WRITES).take_while(fits).count().max(1)]
+        let is_new_key = keys.insert(write.key());
+        if !is_new_key || bytes > MAX_BATCH_BYTES || leased_keys > 1 {
+            break;
+        }
+        count += 1;
+    }
+    &writes[..count.max(1)]
 }
 
 #[cfg(test)]

@@ -119,7 +119,10 @@ impl Target<'_> {
     /// Creates a lease, unless an earlier attempt has.
     pub(super) async fn grant(&self, id: i64, time: Duration) -> Result<(), ImportError> {
         match self.post("/api/leases", &json!({"lease": id, "ttl_ms": time.as_millis() as u64})).await {
-            Err(ClientError::Problem { status: 409, .. }) if self.keep(id).await? => Ok(()),
+            Err(error @ ClientError::Problem { status: 409, .. }) => {
+                let exists = self.keep(id).await?;
+                if exists { Ok(()) } else { Err(error.into()) }
+            }
             result => Ok(result?),
         }
     }
