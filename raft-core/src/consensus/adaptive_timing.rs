@@ -243,11 +243,14 @@ impl Consensus {
     /// Records a contact with the leader of the current term.
     #[inline]
     pub(super) fn restart_election_timer(&mut self) {
-        if let Some((term, previous)) = self.latency.leader_contact.replace((self.term(), self.now))
+        let last_contact = self.latency.leader_contact.replace((self.term(), self.now));
+        if let Some((term, previous)) = last_contact
             && term == self.term()
-            && self.latency.record_gap(previous, self.now)
         {
-            self.adapt_timing();
+            let have_stalls_changed = self.latency.record_gap(previous, self.now);
+            if have_stalls_changed {
+                self.adapt_timing();
+            }
         }
         self.leader_heard = Some(self.now);
         self.reset_election_deadline();

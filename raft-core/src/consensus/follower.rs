@@ -171,10 +171,13 @@ fn is_well_formed(append: &AppendEntries) -> bool {
         return false;
     }
     let mut previous = (append.prev_log_index, append.prev_log_term);
-    append.entries.iter().all(|entry| {
+    for entry in &append.entries {
         let follows =
             entry.index == previous.0.next() && entry.term >= previous.1 && entry.term <= append.term;
+        if !follows || !configuration_in(entry).is_none_or(Configuration::is_sound) {
+            return false;
+        }
         previous = (entry.index, entry.term);
-        follows && configuration_in(entry).is_none_or(Configuration::is_sound)
-    })
+    }
+    true
 }

@@ -47,16 +47,25 @@ impl HistoryBuffer {
 
     /// Finds the record into which repeats of this one are merged.
     fn place_to_merge(&self, note: &HistoryRecord) -> Option<usize> {
-        let mut later_us = note.at_us;
-        let mut series = (self.notes.iter().enumerate().rev().take(MERGE_WINDOW))
-            .filter(|(_, other)| other.term == note.term && note.happening.repeats(&other.happening))
-            .take_while(|(_, other)| {
-                let gap = later_us.saturating_sub(other.at_us);
-                later_us = other.first_us;
-                gap <= self.repeat_within_us
-            });
-        let (place, latest) = series.next()?;
-        (latest.count > 1 || series.count() >= UNMERGED_REPEATS).then_some(place)
+        let mut repeats = (self.notes.iter().enumerate().rev().take(MERGE_WINDOW))
+            .filter(|(_, other)| other.term == note.term && note.happening.repeats(&other.happening));
+        let (place, latest) = repeats.next()?;
+        if note.at_us.saturating_sub(latest.at_us) > self.repeat_within_us {
+            return None;
+        }
+        if latest.count > 1 {
+            return Some(place);
+        }
+        let mut later_us = latest.first_us;
+        let mut earlier_repeats = 0;
+        for (_, other) in repeats {
+            if later_us.saturating_sub(other.at_us) > self.repeat_within_us {
+                break;
+            }
+            later_us = other.first_us;
+            earlier_repeats += 1;
+        }
+        (earlier_repeats >= UNMERGED_REPEATS).then_some(place)
     }
 
     pub(super) fn add_sample(&mut self, sample: MetricsSample) {

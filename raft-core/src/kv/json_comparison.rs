@@ -64,15 +64,21 @@ pub(super) fn string(text: &[u8]) -> Option<&[u8]> {
 fn compact(text: &[u8]) -> impl Iterator<Item = u8> {
     let mut in_string = false;
     let mut escaped = false;
-    plain(text, "\"\\").filter(move |byte| {
-        if escaped {
-            escaped = false;
-        } else if in_string && *byte == b'\\' {
-            escaped = true;
-        } else if *byte == b'"' {
-            in_string = !in_string;
+    let mut bytes = plain(text, "\"\\");
+    core::iter::from_fn(move || {
+        loop {
+            let byte = bytes.next()?;
+            if escaped {
+                escaped = false;
+            } else if in_string && byte == b'\\' {
+                escaped = true;
+            } else if byte == b'"' {
+                in_string = !in_string;
+            }
+            if in_string || !is_space(char::from(byte)) {
+                return Some(byte);
+            }
         }
-        in_string || !is_space(char::from(*byte))
     })
 }
 

@@ -123,8 +123,9 @@ impl Transaction {
                 let is_valid = match operation.effect() {
                     Effect::Transact(other) => {
                         let other = other as usize;
-                        other > position
-                            && nested.get_mut(other).is_some_and(|n| !core::mem::replace(n, true))
+                        let Some(is_nested) = nested.get_mut(other) else { return false };
+                        let was_nested = core::mem::replace(is_nested, true);
+                        other > position && !was_nested
                     }
                     effect => effect.written_key().is_none_or(|key| Key::is_valid_length(key.len())),
                 };

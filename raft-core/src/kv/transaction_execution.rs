@@ -200,9 +200,8 @@ impl Store {
     ) -> Result<(), Refusal> {
         let mut written = BTreeSet::new();
         for operation in operations(steps) {
-            if let Some(key) = operation.effect().written_key()
-                && !written.insert(&key[..])
-            {
+            let Some(key) = operation.effect().written_key() else { continue };
+            if !written.insert(&key[..]) {
                 return Err(Refusal::ChangedTwice(key.clone()));
             }
         }

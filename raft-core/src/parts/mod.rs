@@ -476,8 +476,13 @@ impl CompositeMachine {
             .object_queues
             .iter_mut()
             .filter(|object_queue| object_queue.is_in_use() && !self.skips_objects);
-        let digests = in_use.filter_map(|object_queue| object_queue.add(index, ObjectTask::Digest));
-        digests.fold(of_store, u64::wrapping_add)
+        let mut sum = of_store;
+        for object_queue in in_use {
+            if let Some(digest) = object_queue.add(index, ObjectTask::Digest) {
+                sum = sum.wrapping_add(digest);
+            }
+        }
+        sum
     }
 
     pub(crate) fn level_raised(&mut self, index: LogIndex, level: Level) {

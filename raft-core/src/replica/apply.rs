@@ -351,7 +351,11 @@ impl Replica {
             _ => last.min(self.last_loaded()),
         };
         self.dispatch_committed(last);
-        while !self.backlog.is_empty() && self.drain_backlog() && self.backlog.holds_back {
+        while !self.backlog.is_empty() {
+            let has_settled = self.drain_backlog();
+            if !has_settled || !self.backlog.holds_back {
+                break;
+            }
             self.dispatch_committed(last);
         }
     }

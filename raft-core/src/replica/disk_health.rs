@@ -107,7 +107,8 @@ impl Replica {
     pub(super) fn disk_fault(&mut self, fault: DiskFault, reason: String) {
         let disk = &mut self.consensus.disk;
         disk.full = Some(reason.clone());
-        if disk.fault.replace(fault) != Some(fault) {
+        if disk.fault != Some(fault) {
+            disk.fault = Some(fault);
             disk.retry_at = self.now;
             disk.snapshots_left = SNAPSHOTS_TO_FREE_SPACE;
             self.consensus.notify(Notice::DiskFull { reason });

@@ -224,8 +224,11 @@ impl Replica {
     }
 
     fn diverge(&mut self, divergence: Divergence, parts: Option<PartDifferences>) {
-        if parts.is_some_and(|parts| self.halt_diverged(&divergence, &parts)) {
-            return self.comparison.peers.clear();
+        if let Some(parts) = parts {
+            let has_halted = self.halt_diverged(&divergence, &parts);
+            if has_halted {
+                return self.comparison.peers.clear();
+            }
         }
         let reason = alloc::format!("{divergence}");
         self.consensus.notify(Notice::Diverged(divergence.clone()));

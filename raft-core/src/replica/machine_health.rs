@@ -65,12 +65,12 @@ impl Replica {
             return;
         }
         let since = *hung.ahead.entry(follower.clone()).or_insert(now);
-        // A learner cannot lead, so the transfer may be refused.
-        if now >= since + delay
-            && !self.consensus.is_transferring()
-            && self.consensus.begin_transfer(Some(follower), now + max_wait).is_ok()
-        {
-            hung.yielded_at = discarded;
+        if now >= since + delay && !self.consensus.is_transferring() {
+            // A learner cannot lead, so the transfer may be refused.
+            let transfer = self.consensus.begin_transfer(Some(follower), now + max_wait);
+            if transfer.is_ok() {
+                hung.yielded_at = discarded;
+            }
         }
     }
 }

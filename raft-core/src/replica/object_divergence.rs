@@ -58,8 +58,10 @@ impl Replica {
     /// Halts the objects that differ. Returns false if that cannot repair the state.
     pub(super) fn halt_diverged(&mut self, divergence: &Divergence, parts: &PartDifferences) -> bool {
         let includes_store = parts.iter().any(|part| part.name.is_empty());
-        let is_unexplained =
-            parts.is_empty() && core::mem::replace(&mut self.snapshots.healing.has_halted_all, true);
+        let is_unexplained = parts.is_empty() && self.snapshots.healing.has_halted_all;
+        if parts.is_empty() {
+            self.snapshots.healing.has_halted_all = true;
+        }
         if includes_store || is_unexplained {
             return false;
         }

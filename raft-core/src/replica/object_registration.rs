@@ -69,7 +69,10 @@ impl Replica {
             commands.push(address.version(1));
         }
         let can_upgrade = target > 1 && self.consensus.level() >= Level::OBJECT_MIGRATIONS;
-        if can_upgrade && records.begin_upgrade(self.consensus.term(), self.now) {
+        if !can_upgrade {
+            return;
+        }
+        if records.begin_upgrade(self.consensus.term(), self.now) {
             commands.push(address.upgrade(target));
         }
     }

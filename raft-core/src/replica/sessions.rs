@@ -282,7 +282,11 @@ impl Sessions {
     /// Evicts old responses if all of them take too much memory. Every server must call this after the same
     /// commands.
     pub(crate) fn evict_old_results(&mut self) {
-        while self.answer_bytes > self.max_answer_bytes && self.forget_next(LogIndex(u64::MAX)) {}
+        while self.answer_bytes > self.max_answer_bytes {
+            if !self.forget_next(LogIndex(u64::MAX)) {
+                break;
+            }
+        }
     }
 
     /// Evicts the responses of the sessions that were last used before an index.

@@ -14,7 +14,8 @@ impl Replica {
     /// happens.
     pub(super) fn run_timers(&mut self) {
         let term = self.consensus.term();
-        if self.timers_of != term && core::mem::take(&mut self.timers_of) != Term::default() {
+        if self.timers_of != term && self.timers_of != Term::default() {
+            self.timers_of = Term::default();
             self.machine.store.stop_timers();
         }
         let Some(term_start) = self.timers_begin().filter(|start| *start <= self.handed_out) else { return };

@@ -94,7 +94,8 @@ impl<K: Ord + Clone, V: Clone> FrozenMap<K, V> {
                 },
             };
             cursor = Some(key);
-            if value.is_some_and(|value| receive(key, value) == ScanControl::Enough) {
+            let Some(value) = value else { continue };
+            if receive(key, value) == ScanControl::Enough {
                 break;
             }
         }

@@ -79,7 +79,10 @@ impl Replica {
     #[doc(hidden)]
     pub fn begin_local_snapshot(&mut self) -> bool {
         let is_idle = self.may_replace() && self.consensus.next_snapshot.is_none() && self.failed.is_none();
-        is_idle && !self.machine.has_halted() && self.snapshot_applied_state().is_some()
+        if !is_idle || self.machine.has_halted() {
+            return false;
+        }
+        self.snapshot_applied_state().is_some()
     }
 
     /// Begins a snapshot of what is applied, and returns its last entry.

@@ -356,7 +356,10 @@ impl Replica {
     /// Asks the leader for a mark if this server is a follower and wants one.
     pub(in super::super) fn request_mark_from_leader(&mut self) {
         let has_room = !self.consensus.disk.is_full();
-        if self.snapshots.marks.is_wanted && has_room && self.send_task_to_leader(&Task::Snapshot) {
+        if !self.snapshots.marks.is_wanted || !has_room {
+            return;
+        }
+        if self.send_task_to_leader(&Task::Snapshot) {
             self.snapshots.marks.is_wanted = false;
         }
     }
