@@ -98,10 +98,11 @@ fn read_object(message: &mut dyn Json, value: &Value) -> Result<(), String> {
     let fields = value.as_object().ok_or("expected an object")?;
     let mut chosen = None;
     for (name, value) in fields.iter().filter(|(_, value)| !value.is_null()) {
-        if message.oneof().iter().any(|choice| is_named(name, choice))
-            && let Some(other) = chosen.replace(name)
-        {
-            return Err(format!("{other} and {name} exclude each other: give one of them"));
+        if message.oneof().iter().any(|choice| is_named(name, choice)) {
+            if let Some(other) = chosen {
+                return Err(format!("{other} and {name} exclude each other: give one of them"));
+            }
+            chosen = Some(name);
         }
         message.read_field(name, value).map_err(|reason| format!("{name}: {reason}"))?;
     }

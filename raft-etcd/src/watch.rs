@@ -276,7 +276,8 @@ impl Stream {
     pub fn notify_progress(&mut self, reached: impl Fn(i64) -> LogIndex) {
         for (id, watch) in self.watches.iter_mut().filter(|(_, watch)| watch.wants_progress) {
             let revision = reached(*id).max(FIRST);
-            if std::mem::replace(&mut watch.is_quiet, true) && revision >= watch.after {
+            let was_quiet = std::mem::replace(&mut watch.is_quiet, true);
+            if was_quiet && revision >= watch.after {
                 watch.after = revision;
                 self.waiting.push_back(QueuedResponse::for_events(*id, revision));
             }

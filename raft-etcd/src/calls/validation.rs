@@ -122,7 +122,11 @@ impl<'a> WriteSet<'a> {
     fn put(&mut self, key: &'a [u8]) -> Result<(), Error> {
         let is_deleted =
             self.deleted_keys.contains(key) || self.last_range(key).is_some_and(|(_, to)| key < to);
-        if !is_deleted && self.puts.insert(key) { Ok(()) } else { Err(Error::DUPLICATE_KEY) }
+        if is_deleted {
+            return Err(Error::DUPLICATE_KEY);
+        }
+        let is_new = self.puts.insert(key);
+        if is_new { Ok(()) } else { Err(Error::DUPLICATE_KEY) }
     }
 
     fn delete(&mut self, mut from: &'a [u8], mut to: &'a [u8]) {
