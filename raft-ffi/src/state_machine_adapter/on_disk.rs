@@ -39,10 +39,9 @@ impl OnDiskCallbacks {
 impl StateMachineAdapter {
     /// Waits for a copy that is being written, and closes a state that is open.
     pub(super) fn close(&self, state: &mut CallbackState) {
-        if let StateStorage::OnDisk(OnDiskCallbacks { close, .. }) = self.storage
-            && std::mem::take(&mut state.is_open)
-            && self.owner.is_here()
-        {
+        let StateStorage::OnDisk(OnDiskCallbacks { close, .. }) = self.storage else { return };
+        let was_open = std::mem::take(&mut state.is_open);
+        if was_open && self.owner.is_here() {
             let _copying = self.copying.lock();
             // SAFETY: the host allows the call after `open`, while no other callback runs.
             self.call(|user_data| unsafe { close(user_data) });
