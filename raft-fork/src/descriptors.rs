@@ -34,9 +34,8 @@ pub(crate) fn register(descriptor: RawFd, mark: u64) {
 pub(crate) fn unregister_file(descriptor: RawFd) -> bool {
     let number = usize::try_from(descriptor).unwrap_or(usize::MAX);
     let Some(page) = REGISTRY.get(number / PAGE_LEN) else { return true };
-    page.get().is_some_and(|page| {
-        page[number % PAGE_LEN].compare_exchange(FILE, 0, Ordering::AcqRel, Ordering::Acquire).is_ok()
-    })
+    let Some(page) = page.get() else { return false };
+    page[number % PAGE_LEN].compare_exchange(FILE, 0, Ordering::AcqRel, Ordering::Acquire).is_ok()
 }
 
 /// Closes all registered descriptors. This runs in a forked child, so only async-signal-safe calls are
