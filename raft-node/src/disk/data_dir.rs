@@ -162,8 +162,9 @@ impl DataDir {
     /// If the disk is full, deletes the reserve and retries.
     fn with_reserve(&self, mut attempt: impl FnMut() -> Result<(), DiskFailure>) -> Result<(), DiskFailure> {
         match attempt() {
-            Err(failure) if failure.disk_full && !failure.is_process_limit() && self.release_reserve() => {
-                attempt()
+            Err(failure) if failure.disk_full && !failure.is_process_limit() => {
+                let has_more_space = self.release_reserve();
+                if has_more_space { attempt() } else { Err(failure) }
             }
             outcome => outcome,
         }

@@ -301,7 +301,8 @@ impl LogWriter {
             // Deleted segments occupy disk space until they are closed.
             self.files.close_unused();
         }
-        if !std::mem::replace(&mut self.is_full, true) {
+        if !self.is_full {
+            self.is_full = true;
             self.next_check = Instant::now() + CHECK_INTERVAL;
             (self.completions)(Completion::Full(failure));
         }

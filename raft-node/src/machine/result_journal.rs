@@ -149,7 +149,8 @@ impl ResultJournal {
         self.has_warned = false;
         let previous = fs::read(self.directory.join(PREVIOUS)).unwrap_or_default();
         let last = previous.as_chunks().0.last().copied().map(Record::decode);
-        if last.is_none_or(|last| last.index <= snapshot_index) && self.file.take().is_some() {
+        if last.is_none_or(|last| last.index <= snapshot_index) && self.file.is_some() {
+            self.file = None;
             let renamed = rename(self.directory.join(CURRENT), self.directory.join(PREVIOUS));
             self.warn_once(renamed);
         }
@@ -178,8 +179,9 @@ impl ResultJournal {
 
     fn warn_once(&mut self, done: io::Result<()>) {
         if let Err(error) = done
-            && !std::mem::replace(&mut self.has_warned, true)
+            && !self.has_warned
         {
+            self.has_warned = true;
             let path = self.directory.display();
             tracing::warn!(%path, %error, "cannot write result checksums, so a replay cannot verify them");
         }

@@ -147,8 +147,12 @@ pub(super) fn spawn_watchdog(
         let mut reports = vec![None; objects.len()];
         while let Err(RecvTimeoutError::Timeout) = ended.recv_timeout(CHECK_INTERVAL) {
             for (object, report) in objects.iter().zip(&mut reports) {
-                let has_timed_out = object.supervisor.as_ref().is_some_and(|it| it.tick());
-                if check_object(object, report) || has_timed_out {
+                let has_timed_out = match &object.supervisor {
+                    Some(supervisor) => supervisor.tick(),
+                    None => false,
+                };
+                let has_changed = check_object(object, report);
+                if has_changed || has_timed_out {
                     changed();
                 }
             }
@@ -188,7 +192,8 @@ fn check_object(object: &RunningObject, report: &mut Option<Report>) -> bool {
                 tracing::warn!(target: LOG_TARGET, "this node's {progress}");
                 progress_due = Some(took + PROGRESS_INTERVAL);
             }
-        } else if progress_due.take().is_some() || report.is_none() {
+        } else if progress_due.is_some() || report.is_none() {
+            progress_due = None;
             let call = describe(name, work, took);
             tracing::warn!(target: LOG_TARGET, "this node's {call}. {HUNG_MACHINE_ADVICE}");
         }

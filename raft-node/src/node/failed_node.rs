@@ -72,10 +72,13 @@ pub(super) fn entries(replica: &Replica, first: LogIndex, last: LogIndex) -> Log
         return LogPart::Stored(stored, indexes.map_while(|index| log.term_at(LogIndex(index))).collect());
     }
     let mut bytes = 0;
-    let few = log.range(first..=last.min(log.last_index())).take(MAX_ENTRIES).take_while(|entry| {
-        let before = bytes;
+    let mut few = Vec::new();
+    for entry in log.range(first..=last.min(log.last_index())).take(MAX_ENTRIES) {
+        if bytes >= MAX_ENTRY_BYTES {
+            break;
+        }
         bytes += entry.cost();
-        before < MAX_ENTRY_BYTES
-    });
-    LogPart::Here(few.cloned().collect())
+        few.push(entry.clone());
+    }
+    LogPart::Here(few)
 }

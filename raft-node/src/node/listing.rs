@@ -153,9 +153,12 @@ impl Node {
             let part = Listing { keys: keys.clone(), limit: listing.limit.min(max), ..listing.clone() };
             let (Page { items, more, .. }, shown) = self.part(part, revision, options).await?;
             let Some(last) = items.last().map(|item| item.key.clone()) else { return Ok((more, shown)) };
-            let mut items = items.into_iter();
-            if !items.all(&mut take) {
-                return Ok((more || items.len() > 0, shown));
+            let mut remaining = items.len();
+            for item in items {
+                remaining -= 1;
+                if !take(item) {
+                    return Ok((more || remaining > 0, shown));
+                }
             }
             if !more {
                 return Ok((false, shown));

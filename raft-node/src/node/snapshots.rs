@@ -261,7 +261,8 @@ impl Node {
                 return Ok((base, Some(source)));
             }
             // If the file was just deleted, a newer snapshot has replaced it.
-            if tried.replace(oldest) == Some(oldest) {
+            let last_tried = tried.replace(oldest);
+            if last_tried == Some(oldest) {
                 let file = SnapshotFile::Whole(oldest.index).file_name();
                 let reason = format!("cannot open {file}, with which the log begins: take two snapshots");
                 return Err(RequestError::Failed { reason });

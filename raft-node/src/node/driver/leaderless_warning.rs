@@ -41,7 +41,10 @@ impl Driver {
             self.warning.due = now + INTERVAL;
             let explanation = self.explain();
             let waits = explanation.reasons.iter().any(|reason| WAITING_FOR_PEERS.contains(&reason.code));
-            let is_first = waits && std::mem::take(&mut self.warning.is_starting);
+            let is_first = waits && self.warning.is_starting;
+            if is_first {
+                self.warning.is_starting = false;
+            }
             let _span = is_first.then(|| tracing::trace_span!(VISIBLE_WARNING_SPAN).entered());
             log_problems(&explanation);
         }

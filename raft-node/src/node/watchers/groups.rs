@@ -71,9 +71,11 @@ impl WatcherGroups {
             group.position.set(None);
             // Watchers that read the history need none.
             let batch = LazyCell::new(|| if is_too_large(&selected) { None } else { selected.batch() });
-            for subscription in
-                group.watchers.iter().filter(|one| one.queue().add(&selected, || batch.as_ref()))
-            {
+            for subscription in &group.watchers {
+                let must_wake = subscription.queue().add(&selected, || batch.as_ref());
+                if !must_wake {
+                    continue;
+                }
                 subscription.wake();
                 counts.watchers += 1;
                 counts.revisions += selected.revisions;

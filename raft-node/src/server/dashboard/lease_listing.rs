@@ -136,9 +136,16 @@ async fn find_locks(node: &Node, prefix: String) -> Result<Vec<String>, RequestE
     let caller = node.authenticated_caller().clone();
     node.read_store(move |store| {
         let visible = store.lock_keys(&prefix).filter(|(_, key)| caller.sees(key));
-        let mut previous = None;
-        let distinct = visible.filter(|(name, _)| previous.replace(*name) != Some(*name));
-        distinct.take(MAX_LOCKS + 1).map(|(name, _)| name.to_owned()).collect()
+        let mut names: Vec<String> = Vec::new();
+        for (name, _) in visible {
+            if names.last().is_none_or(|previous| previous != name) {
+                names.push(name.to_owned());
+            }
+            if names.len() > MAX_LOCKS {
+                break;
+            }
+        }
+        names
     })
     .await
 }

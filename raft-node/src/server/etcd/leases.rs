@@ -117,11 +117,10 @@ fn next_batch(call: &Call) -> Option<Vec<PendingKeepAlive>> {
         return None;
     }
     let mut leases = 0;
-    let fits = |keep_alives: &&PendingKeepAlive| {
-        let fits = leases < MAX_BATCH_LEASES;
-        leases += keep_alives.leases.len();
-        fits
-    };
-    let count = waiting.iter().take_while(fits).count();
+    let mut count = 0;
+    while count < waiting.len() && leases < MAX_BATCH_LEASES {
+        leases += waiting[count].leases.len();
+        count += 1;
+    }
     Some(waiting.drain(..count).collect())
 }

@@ -160,8 +160,10 @@ pub(super) async fn finish(body: &mut RequestBody) {
 /// could lose the response.
 pub(super) fn leave(body: &mut RequestBody) {
     // HTTP/2 calls `drain_http2`, after the response.
-    if !body.is_http2()
-        && let RequestBody::Incoming(IncomingBody::Http1(mut body)) = std::mem::take(body)
+    if body.is_http2() {
+        return;
+    }
+    if let RequestBody::Incoming(IncomingBody::Http1(mut body)) = std::mem::take(body)
         && !body.is_end_stream()
     {
         // After the time limit, the connection closes anyway.

@@ -201,7 +201,11 @@ pub(super) async fn jobs(JsonRequest { node, query, .. }: JsonRequest<'_>) -> Js
     };
     let folder = if query.job_state == JobState::Failed {
         let mut failed = reader.scan(format!("{queue}{FAILED}"), after);
-        while failed.peek().await?.is_some_and(|(id, _)| add(id, JobState::Failed)) {
+        while let Some((id, _)) = failed.peek().await? {
+            let has_room = add(id, JobState::Failed);
+            if !has_room {
+                break;
+            }
             failed.batch.pop_front();
         }
         FAILED

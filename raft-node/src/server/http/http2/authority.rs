@@ -66,7 +66,11 @@ fn find_authority(block: &[u8]) -> Option<(usize, Range<usize>)> {
 
 /// Reads an integer (§5.1). Returns `None` if it is incomplete, or larger than any frame.
 fn integer(block: &[u8], at: &mut usize, prefix_bits: u32) -> Option<usize> {
-    let mut next = || block.get(*at).map(|byte| usize::from(*byte)).inspect(|_| *at += 1);
+    let mut next = || {
+        let byte = *block.get(*at)?;
+        *at += 1;
+        Some(usize::from(byte))
+    };
     let max_prefix = (1 << prefix_bits) - 1;
     let mut value = next()? & max_prefix;
     if value < max_prefix {

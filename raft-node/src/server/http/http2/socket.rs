@@ -78,7 +78,9 @@ impl Socket {
     pub(super) fn end_iteration(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
         self.read_bytes = 0;
         let was_idle = self.output.is_empty();
-        if self.poll_send(cx)?.is_ready() && std::mem::take(&mut self.is_write_blocked) {
+        let is_sent = self.poll_send(cx)?.is_ready();
+        if is_sent && self.is_write_blocked {
+            self.is_write_blocked = false;
             cx.waker().wake_by_ref();
         }
         if was_idle && self.output.capacity() > MAX_FRAME_BYTES {

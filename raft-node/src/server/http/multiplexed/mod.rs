@@ -129,7 +129,8 @@ async fn serve_all<H: Handler>(io: &mut Socket<'_>, dispatcher: &CallDispatcher<
         // Nothing is in flight, so the usual limits on the time between requests apply.
         let mut has_begun = false;
         while Frame::next(&io.read, MAX_REQUEST_BYTES)?.is_none() {
-            if !io.read.is_empty() && !std::mem::replace(&mut has_begun, true) {
+            if !io.read.is_empty() && !has_begun {
+                has_begun = true;
                 io.connection.reading_body();
             }
             if !io.read_more().await {
