@@ -102,7 +102,9 @@ impl Child {
 
     /// Returns its status if it has exited.
     pub fn try_wait(&mut self) -> io::Result<Option<ExitStatus>> {
-        self.inner.try_wait().inspect(|status| self.has_exited = status.is_some())
+        let status = self.inner.try_wait()?;
+        self.has_exited = status.is_some();
+        Ok(status)
     }
 
     /// Closes its stdin, and waits until it has exited. It is cancel safe.
@@ -130,7 +132,10 @@ impl Child {
 
 impl Drop for Child {
     fn drop(&mut self) {
-        if self.kills_on_drop && self.start_kill().is_ok() {
+        if !self.kills_on_drop {
+            return;
+        }
+        if self.start_kill().is_ok() {
             // This only reaps it.
             let _ = self.inner.wait();
         }
