@@ -211,11 +211,14 @@ pub(crate) fn decoder(py: Python<'_>, checks_floats: bool) -> PyResult<&Bound<'_
 /// digits. A precise check of all numbers would make every read slower.
 fn may_be_too_large(text: &str) -> bool {
     let mut digits = 0;
-    text.bytes().any(|byte| {
+    for byte in text.bytes() {
         let is_exponent = digits > 0 && matches!(byte, b'e' | b'E');
         digits = if byte.is_ascii_digit() { digits + 1 } else { 0 };
-        is_exponent || digits > 300
-    })
+        if is_exponent || digits > 300 {
+            return true;
+        }
+    }
+    false
 }
 
 #[pyfunction]
