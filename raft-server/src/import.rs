@@ -234,7 +234,8 @@ impl ProgressReporter {
     }
 
     fn warn_of_revisions(&self, imported: Imported) {
-        if !imported.is_above && !self.has_warned.replace(true) {
+        if !imported.is_above && !self.has_warned.get() {
+            self.has_warned.set(true);
             print_stderr(
                 "Revisions restart, because the import could not raise them: that needs cluster version 6 \
                  and the admin role. Restart etcd's clients.",

@@ -68,7 +68,8 @@ impl WriteLoad {
         let found = timeout(WAIT_TIMEOUT, async {
             while let Some(outcome) = self.outcomes.recv().await {
                 let WriteOutcome { begun, ended, .. } = outcome;
-                if self.results.record(outcome) && begun > moment {
+                let is_acknowledged = self.results.record(outcome);
+                if is_acknowledged && begun > moment {
                     return Some(ended);
                 }
             }

@@ -145,7 +145,9 @@ impl Translation {
 
     /// Translates an option whose value stays the same, and returns it.
     fn copy(&mut self, name: &str, setting: &'static str) -> Option<OptionValue> {
-        self.take(name).inspect(|value| self.set(setting, &value.text, value))
+        let value = self.take(name)?;
+        self.set(setting, &value.text, &value);
+        Some(value)
     }
 
     /// Returns the node's name, and checks that it is the only member.

@@ -47,11 +47,15 @@ pub(super) async fn read(store: &Store, records: &[Record]) -> Result<Vec<Option
     let mut max_bytes = BATCH_BYTES;
     while !pending.is_empty() {
         let mut bytes = 0;
-        let fitting = pending.iter().take_while(|index| {
-            bytes += records[**index].key.len() + OPERATION_BYTES;
-            bytes <= max_bytes
-        });
-        let count = fitting.count().max(1);
+        let mut fitting = 0;
+        for index in &pending {
+            bytes += records[*index].key.len() + OPERATION_BYTES;
+            if bytes > max_bytes {
+                break;
+            }
+            fitting += 1;
+        }
+        let count = fitting.max(1);
         let batch: Vec<usize> = pending.drain(..count).collect();
         let reads = batch.iter().map(|index| Op::get(&records[*index].key[..]));
         let results = match store.txn(reads.fold(Txn::new(), Txn::then)).await {
