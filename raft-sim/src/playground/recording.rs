@@ -57,7 +57,8 @@ impl ReplayCapture {
         let consensus = replica.consensus();
         let sample =
             ReplicaSample { replica, run: 1, now, local: now, deadline: consensus.election_deadline() };
-        if !std::mem::replace(&mut self.has_begun, true) {
+        if !self.has_begun {
+            self.has_begun = true;
             describe(|about| about.begin = now.as_micros());
             let mut timeline = self.shared_timeline.borrow_mut();
             timeline.begin_at(now);
@@ -71,7 +72,8 @@ impl ReplayCapture {
     /// Captures a message between the recorded server and a peer.
     fn message(&self, now: Time, peer: &NodeId, is_sent: bool, message: &Message) {
         let mut timeline = self.shared_timeline.borrow_mut();
-        if timeline.reach(now) && timeline.server_count() < MAX_SERVERS {
+        let accepts_events = timeline.reach(now);
+        if accepts_events && timeline.server_count() < MAX_SERVERS {
             let peer = timeline.position(peer);
             let (from, to) = if is_sent { (0, peer) } else { (peer, 0) };
             timeline.sends(from, to, message);

@@ -219,9 +219,10 @@ impl ProcessState {
         let Some(leadership) = consensus.leadership() else {
             self.matched.clear();
             let commit = consensus.commit_index();
-            if std::mem::replace(&mut self.commit, commit) < commit {
+            if self.commit < commit {
                 lines.push(format!("{id} learns that the log is committed up to index {commit}."));
             }
+            self.commit = commit;
             return lines;
         };
         for (peer, progress) in leadership.progress() {
@@ -231,9 +232,10 @@ impl ProcessState {
             }
         }
         let commit = consensus.commit_index();
-        if std::mem::replace(&mut self.commit, commit) < commit {
+        if self.commit < commit {
             lines.push(format!("{id} commits its log up to index {commit}."));
         }
+        self.commit = commit;
         lines
     }
 }

@@ -36,9 +36,10 @@ impl World {
         seq: BackgroundSeq,
         op: &BackgroundOp,
     ) {
-        if self.nodes[at].generation != generation || self.nodes[at].background_io.take().is_none() {
+        if self.nodes[at].generation != generation || self.nodes[at].background_io.is_none() {
             return;
         }
+        self.nodes[at].background_io = None;
         let is_write = matches!(op, BackgroundOp::Create { .. } | BackgroundOp::Write { .. });
         let kind = if is_write && self.faults.strikes(Fault::FullDisk) {
             Some(BackgroundErrorKind::NoRoom)

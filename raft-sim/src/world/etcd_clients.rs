@@ -109,7 +109,8 @@ impl World {
     }
 
     fn plan_etcd_turn(&mut self, client: usize, (least, max): (u64, u64)) {
-        if !std::mem::replace(&mut self.etcd.clients[client].is_due, true) {
+        if !self.etcd.clients[client].is_due {
+            self.etcd.clients[client].is_due = true;
             let pause = Duration::from_micros(self.etcd.draw.rng.between(least, max));
             self.queue.put(self.now + pause, SimEvent::Etcd { client });
         }

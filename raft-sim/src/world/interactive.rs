@@ -257,7 +257,8 @@ impl World {
     }
 
     fn fill_disk(&mut self, at: usize) {
-        if !std::mem::replace(&mut self.nodes[at].is_full, true) && self.nodes[at].is_up() {
+        let was_full = std::mem::replace(&mut self.nodes[at].is_full, true);
+        if !was_full && self.nodes[at].is_up() {
             self.enqueue_event(at, Event::DiskFull { reason: "no disk space for a segment".to_owned() });
         }
     }

@@ -48,7 +48,8 @@ impl World {
             }
         }
         let mut state = self.corruption_of(source, object);
-        let is_repaired = (0..MAX_ATTEMPTS).any(|_| {
+        let mut is_repaired = false;
+        for _ in 0..MAX_ATTEMPTS {
             let outcome = self.attempt_repair(source, object, std::mem::take(&mut crashes));
             if outcome == Outcome::VerdictLost {
                 self.await_verdicts();
@@ -56,8 +57,11 @@ impl World {
                 state = self.corruption_of(source, object);
             }
             self.pass_until("recovers from a repair", World::has_converged);
-            outcome == Outcome::Complete
-        });
+            if outcome == Outcome::Complete {
+                is_repaired = true;
+                break;
+            }
+        }
         assert!(is_repaired, "Repair: it does not succeed");
         for at in self.running_members(false) {
             assert_eq!(self.corruption_of(at, object), state, "Repair: n{} lacks the chosen state", at + 1);

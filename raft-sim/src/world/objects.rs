@@ -39,7 +39,9 @@ impl Node {
     /// Lets an object hang in its next batch. Returns whether this server runs it.
     pub(super) fn block_object(&self, object: usize) -> bool {
         let copy = self.copies.iter().find(|copy| copy.object == object && self.is_up());
-        copy.inspect(|copy| copy.thread.speed().hangs = true).is_some()
+        let Some(copy) = copy else { return false };
+        copy.thread.speed().hangs = true;
+        true
     }
 }
 

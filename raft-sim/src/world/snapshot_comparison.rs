@@ -102,13 +102,16 @@ impl World {
 
     /// Takes snapshots until a condition holds. Returns whether it does.
     fn snapshot_until(&mut self, holds: impl Fn(&World) -> bool) -> bool {
-        (0..MAX_SNAPSHOTS).any(|_| {
+        for _ in 0..MAX_SNAPSHOTS {
             if let Some(leader) = self.latest_leader().map(|leader| leader.at) {
                 self.order(leader, Task::Snapshot, 2000);
             }
             self.await_verdicts();
-            holds(self)
-        })
+            if holds(self) {
+                return true;
+            }
+        }
+        false
     }
 
     /// Undoes all corruption, which ends all reports at the next snapshot.
