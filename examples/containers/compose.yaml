@@ -19,8 +19,8 @@ services:
     <<: *container
     build: { context: ., target: server }
     command: raft-server raft 12000 --single --host 0.0.0.0 --advertise raft:12000 --insecure --data-dir /raft
-    environment: { RAFT_MAX_STORE_MIB: 256, RAFT_MAX_KEYS: 500000 }
-    mem_limit: 1g  # What a single server needs for this quota: see docs/reference/limits.md#memory.
+    environment: { RAFT_MAX_STORE_MIB: 256, RAFT_MAX_KEYS: 500000, RAFT_MAX_BUFFER_MIB: 64 }
+    mem_limit: 1g  # What a single server needs for these limits: see docs/reference/limits.md#memory.
     volumes: ["raft:/raft"]
     healthcheck:
       test: [CMD, raft-server, client, probe, ready, --endpoints, "127.0.0.1:12000"]

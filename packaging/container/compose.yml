@@ -10,9 +10,10 @@ x-node: &node
   depends_on: { certificates: { condition: service_completed_successfully } }
   environment:
     RAFT_HOST: 0.0.0.0
-    # The store's quota. If you raise it, raise mem_limit: see docs/reference/limits.md#memory.
+    # The store's quota and the buffers. If you raise them, raise mem_limit: see docs/reference/limits.md#memory.
     RAFT_MAX_STORE_MIB: 256
     RAFT_MAX_KEYS: 500000
+    RAFT_MAX_BUFFER_MIB: 64
     RAFT_PEERS: node_0=node-0:12000,node_1=node-1:12000,node_2=node-2:12000
     RAFT_TLS_CA: /certs/ca.crt
     RAFT_TLS_CLIENT_AUTH: "true"

@@ -86,9 +86,11 @@ spec:
             - { name: NODE_ID, valueFrom: { fieldRef: { fieldPath: metadata.name } } }
             - { name: RAFT_HOST, value: 0.0.0.0 }
             - { name: RAFT_INSECURE, value: "true" }
-            # The store's quota. If you raise it, raise the memory below: see docs/reference/limits.md#memory.
+            # The store's quota and the buffers. If you raise them, raise the memory below:
+            # see docs/reference/limits.md#memory.
             - { name: RAFT_MAX_STORE_MIB, value: "256" }
             - { name: RAFT_MAX_KEYS, value: "500000" }
+            - { name: RAFT_MAX_BUFFER_MIB, value: "64" }
             # A Service keeps routing to a terminating pod for a moment.
             - { name: RAFT_DRAIN_DELAY, value: 5s }
             # For the CLI in kubectl exec.

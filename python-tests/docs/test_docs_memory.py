@@ -4,12 +4,21 @@ import asyncio
 import random
 import re
 import sys
+import time
+from collections import Counter
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, closing
 from pathlib import Path
 
 import pytest
 from raft_harness import LONG_ELECTION_TIMEOUTS, LONG_REQUEST_TIMEOUT, Cluster, MakeCluster, Node, eventually
+from raft_harness.cli import raft_server
+from raft_harness.http import Http, Unreachable
+from raft_harness.large_writes import LARGE_VALUE, put_large, start_with_lasting_leader
 from raft_harness.process import REPOSITORY
 from raft_harness.procfs import memory_bytes
+from raft_harness.watch_stream import Watch
+from raft_py import RaftClient
 from suite_footprint import hit_counters
 
 MIB = 1 << 20
@@ -36,7 +45,14 @@ def quota(name: str) -> tuple[int, int]:
     return number(r"RAFT_MAX_STORE_MIB\D+(\d+)", text), number(r"RAFT_MAX_KEYS\D+(\d+)", text)
 
 
+def limit_mib(name: str) -> int:
+    """The memory that a file allows a node."""
+    limits = re.findall(r"(?:mem_limit|memory): (\d+)([gmM])", (REPOSITORY / name).read_text())
+    return min(int(size) * (1024 if unit == "g" else 1) for size, unit in limits)
+
+
 EXAMPLE = "examples/containers/compose.yaml"
+MANIFEST = "packaging/kubernetes/raft.yaml"
 
 
 @pytest.mark.parametrize(
@@ -45,14 +61,15 @@ EXAMPLE = "examples/containers/compose.yaml"
         (EXAMPLE, None, False),
         ("examples/containers/compose.cluster.yaml", EXAMPLE, True),
         ("packaging/container/compose.yml", None, True),
-        ("packaging/kubernetes/raft.yaml", None, True),
+        (MANIFEST, None, True),
     ],
 )
 def test_the_memory_limit_fits_the_quota(name: str, file_with_quota: str | None, is_member: bool) -> None:
     required = required_mib(*quota(file_with_quota or name), is_member=is_member)
     assert f"needs {required:,.0f} MiB" in RULE
-    limits = re.findall(r"(?:mem_limit|memory): (\d+)([gmM])", (REPOSITORY / name).read_text())
-    assert min(int(size) * (1024 if unit == "g" else 1) for size, unit in limits) >= required
+    assert limit_mib(name) >= required
+    settings = (REPOSITORY / (file_with_quota or name)).read_text()
+    assert number(r"RAFT_MAX_BUFFER_MIB\D+(\d+)", settings) == number(r"set it to (\d+) MiB", RULE)
 
 
 class WheelNode(Node):
@@ -82,12 +99,17 @@ def write_store(cluster: Cluster, store_mib: int, keys: int, dice: random.Random
     names = [f"django-cache/sessions/{n:032}" for n in range(keys)]
     value_bytes = store_mib * MIB // keys - len(names[0])
     leader = cluster.wait_for_leader()
-    for start in range(0, keys, KEYS_PER_REQUEST):
+
+    def write_batch(start: int) -> None:
         operations = [
             {"set": {"key": name, "value": dice.randbytes(value_bytes // 2).hex(), "ttl_ms": 86_400_000}}
             for name in names[start : start + KEYS_PER_REQUEST]
         ]
-        leader.http.post("/api/txn", {"then": operations}).ok()
+        with closing(Http(leader.host, leader.port)) as http:
+            http.post("/api/txn", {"then": operations}).ok()
+
+    with ThreadPoolExecutor(16) as pool:
+        list(pool.map(write_batch, range(0, keys, KEYS_PER_REQUEST)))
 
 
 def take_snapshot(cluster: Cluster) -> None:
@@ -149,3 +171,62 @@ def test_a_leader_with_a_small_store_serves_a_paused_follower_within_its_limit(m
     cluster.wait_settled(300)
     assert read_mib(leader) - before >= 16, "the leader has read no segment of its log"
     assert max(map(peak_mib, cluster)) <= required_mib(0, 0, is_member=True)
+
+
+def write_large_values(node, keep_writing):
+    """Overwrites one key on a connection of its own. Returns the status of each attempt."""
+    statuses = []
+    with closing(Http(node.host, node.port)) as http:
+        while keep_writing():
+            try:
+                statuses.append(put_large(http).status)
+            except Unreachable:
+                statuses.append(None)  # A node may close the connection instead of reading a rejected body.
+            if statuses[-1] != 200:
+                time.sleep(random.uniform(0.5, 1.5))  # As Retry-After asks.
+    return statuses
+
+
+@pytest.mark.long
+@pytest.mark.deadline(1500)
+def test_clients_cannot_push_a_node_past_the_limit_of_the_manifest(make_cluster, tmp_path):
+    settings = dict(re.findall(r'name: (RAFT_MAX_\w+), value: "(\d+)"', (REPOSITORY / MANIFEST).read_text()))
+    cluster = make_cluster(env={**settings, **LONG_REQUEST_TIMEOUT})
+    leader = start_with_lasting_leader(cluster)
+    paused, follower = cluster.others(leader)
+    store_mib, keys = quota(MANIFEST)
+    # The quota admits an overwrite of this key even when the store is full.
+    put_large(leader.http).ok()
+    # The quota also counts about twenty bytes for each key.
+    write_store(cluster, store_mib - 12, keys - KEYS_PER_REQUEST, random.Random(1))
+    cluster.wait_settled(300)
+    before = {node.node_id: round(peak_mib(node)) for node in cluster}
+
+    with ExitStack() as stack:
+        client = stack.enter_context(RaftClient([leader.address, follower.address]))
+        lease = stack.enter_context(client.lease(15))
+        client.set("held", 1, lease=lease)
+        for node in (leader, follower) * 50:
+            stack.enter_context(Watch(node, "?prefix=large", buffer=4096))
+        paused.pause()
+        pool = stack.enter_context(ThreadPoolExecutor(170))
+        # All writers use one node at a time, which is the worst case for that node.
+        for node in (follower, leader):
+            end = time.monotonic() + 30
+            backup = [tmp_path / f"{node.node_id}.backup", "--endpoints", node.address, "--timeout", "600s"]
+            writers = [
+                pool.submit(write_large_values, node, lambda end=end: time.monotonic() < end)
+                for _ in range(170)
+            ]
+            done = raft_server("backup", "--output", *backup, timeout=600)
+            assert done.code == 0, done
+            statuses = Counter(status for writer in writers for status in writer.result())
+            print(f"{node.node_id} responded with {dict(statuses)}")
+            assert statuses[200] * len(LARGE_VALUE) > 64 * MIB
+        paused.resume()
+        cluster.wait_settled(600)
+        assert client.get("held") == 1, "the lease has expired"
+
+    peaks = {node.node_id: round(peak_mib(node)) for node in cluster}
+    print(f"the peaks in MiB rose from {before} to {peaks}")
+    assert max(peaks.values()) <= limit_mib(MANIFEST)
