@@ -11,6 +11,7 @@ SECTIONS = {
     "large-objects": ("python-large", "python-snapshot", "python-pages"),
     "web": ("queue", "celery", "cache-redis", "cache-database", "cache-hosts", "takeover", "ttl-syncs"),
     "task-sharing": ("celery-hosts", "celery-waits"),
+    "greenlets": ("celery-gevent",),
     "channels": ("channels",),
     "server": (
         "http",
