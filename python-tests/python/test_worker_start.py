@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -20,6 +21,7 @@ from raft_harness.python_binding import environment
 from raft_harness.web_servers import kill_group
 from raft_py import DataDirectoryError, FailedError, NotRunningError, RaftNode
 from raft_py._node import shared_node
+from raft_py._node.startup_replay import check_restore
 from raft_py.batteries import ReplCounter
 
 WORKER = """
@@ -136,6 +138,24 @@ def test_a_stop_ends_a_start_that_waits_for_the_restore(settings, monkeypatch, c
             node.start()
         stopped.result()
     assert not node.is_running
+
+
+@pytest.mark.full
+def test_a_joining_worker_has_no_restore_to_wait_for(settings, monkeypatch) -> None:
+    """Its read would wait for the cluster."""
+    reads = []
+
+    def check_counting(node, timeout):
+        counting = SimpleNamespace(
+            is_starting=node.is_starting, status=node.status, get=lambda *it: reads.append(it)
+        )
+        check_restore(counting, timeout)
+        reads.append("checked")
+
+    monkeypatch.setattr(shared_node, "check_restore", check_counting)
+    joining = {**settings, "peers": None, "join": [f"127.0.0.1:{free_ports(1)[0]}"]}
+    with RaftNode(**joining, shared={"visits": ReplCounter()}, workers=True):
+        assert reads == ["checked"]
 
 
 def test_only_a_start_with_other_code_waits_for_the_restore(settings, monkeypatch) -> None:

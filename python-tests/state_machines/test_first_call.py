@@ -10,6 +10,9 @@ import pytest
 from raft_harness import TIMEOUT
 from raft_harness.held_counter import HeldCounter
 from raft_harness.ports import free_ports
+from raft_harness.process import PYTHON_TESTS
+from raft_harness.python_binding import run
+from raft_harness.skip_report import require_packages
 from raft_py import NoLeaderError, NotRunningError, RaftNode, call_async
 from raft_py._node.local_node import LocalNode
 
@@ -77,3 +80,24 @@ def test_a_stop_fails_the_waiting_calls_without_effect(node, counter, caplog):
     assert "never retrieved" not in caplog.text
     with node:
         assert counter.add() == 2
+
+
+def test_other_greenlets_run_while_the_first_call_waits(node, tmp_path):
+    require_packages("gevent")
+    program = f"""
+import gevent, gevent.monkey; gevent.monkey.patch_all()
+sys.path.append({str(PYTHON_TESTS)!r})
+from raft_harness.held_counter import HeldCounter
+
+counter = HeldCounter()
+port = {node.address.rpartition(":")[2]}
+node = RaftNode("a", port, single=True, data_dir={str(tmp_path)!r}, state_machine=counter, request_timeout=10)
+has_run = []
+with HeldCounter.held(until=lambda: has_run):
+    node.start(timeout=2)
+    gevent.spawn(has_run.append, True)
+    print(counter.add())
+node.stop()
+"""
+    done = run(program, 120)
+    assert done.stdout == "2\n", done.stderr
