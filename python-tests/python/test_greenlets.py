@@ -42,6 +42,17 @@ def until(condition):
         assert time.monotonic() < end, "the condition was never met"
         green.sleep(0.01)
 """
+COUNT_SOCKETS = """
+import contextlib, gc, stat
+
+def sockets():
+    gc.collect()
+    count = 0
+    for name in os.listdir("/dev/fd"):
+        with contextlib.suppress(OSError):
+            count += stat.S_ISSOCK(os.fstat(int(name)).st_mode)
+    return count
+"""
 QUEUE = "celery/queues/celery"
 
 
@@ -274,16 +285,6 @@ print(interruptions)
 @pytest.mark.skipif(sys.platform == "win32", reason="needs /dev/fd")
 def test_a_thread_that_ends_closes_its_descriptors(node: RaftNode) -> None:
     program = """
-import contextlib, gc, stat
-
-def sockets():
-    gc.collect()
-    count = 0
-    for name in os.listdir("/dev/fd"):
-        with contextlib.suppress(OSError):
-            count += stat.S_ISSOCK(os.fstat(int(name)).st_mode)
-    return count
-
 def in_thread():
     green.sleep(0)
     yielded.append(yields(lambda: run_blocking(cache.get("a"))))
@@ -297,7 +298,56 @@ for count in range(1, 21):
 until(lambda: sockets() < before + 10)
 print(all(yielded))
 """
-    assert output_of(program, "gevent", node) == ["True"]
+    assert output_of(COUNT_SOCKETS + program, "gevent", node) == ["True"]
+
+
+@pytest.mark.full
+@pytest.mark.skipif(sys.platform == "win32", reason="needs /dev/fd")
+def test_a_wait_that_times_out_in_gevents_thread_pool_leaks_no_descriptor(node: RaftNode) -> None:
+    program = """
+from gevent.threadpool import ThreadPool
+
+def wait_in_vain():
+    green.sleep(0)
+    with contextlib.suppress(QueueEmptyError):
+        Queue(client, "jobs").get(timeout=0.2)
+
+def in_new_thread():
+    pool = ThreadPool(1)
+    pool.apply(wait_in_vain)
+    pool.kill()
+
+in_new_thread()
+before = sockets()
+for _ in range(10):
+    in_new_thread()
+until(lambda: sockets() < before + 10)
+print("closed")
+"""
+    assert output_of(COUNT_SOCKETS + program, "gevent", node) == ["closed"]
+
+
+@pytest.mark.full
+def test_many_idle_watches_are_polled_no_more_than_a_few(node: RaftNode) -> None:
+    program = """
+def count(_frame, event, function):
+    if event == "c_call" and function.__qualname__ == "Watcher.poll":
+        polls.append(1)
+
+watches = [client.watch(key=f"key {number}") for number in range(200)]
+waiters = [green.spawn(watch.next) for watch in watches]
+for _ in range(20):
+    green.sleep(0.1)
+polls = []
+began = time.monotonic()
+sys.setprofile(count)
+green.sleep(1)
+sys.setprofile(None)
+print(0 < len(polls) <= 1000 * (time.monotonic() - began) + len(watches))
+client.set("key 7", "changed")
+print(waiters[7].get().value)
+"""
+    assert output_of(program, "gevent", node) == ["True", "changed"]
 
 
 @pytest.mark.full

@@ -179,6 +179,10 @@ def _inbox() -> _Inbox | None:
     if _interpreter_exit.exiting_thread is not None:  # The background threads end then.
         return None
     if (gevent := sys.modules.get("gevent.monkey")) and gevent.is_module_patched("socket"):
+        # A thread of gevent's pool has no other greenlets. It can end while a reader waits, which would keep
+        # the inbox's descriptors open.
+        if type(_current_greenlet()).__module__ == "gevent.threadpool":
+            return None
         hub = sys.modules["gevent._hub_local"].get_hub_if_exists()
         return _inbox_of(hub, hub, _gevent)
     if (eventlet := sys.modules.get("eventlet.patcher")) and eventlet.is_monkey_patched("socket"):

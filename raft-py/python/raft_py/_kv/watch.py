@@ -33,8 +33,12 @@ if TYPE_CHECKING:
     from typing_extensions import Self
 
 
-# Seconds for which other greenlets run between two polls of a program's watch.
-_POLL_INTERVAL = 0.01
+# Seconds for which other greenlets run between two polls of a program's watch. The first pause is short,
+# because changes often come in bursts. Many idle watches pause longer, so that together they poll only once
+# per minimum interval.
+_MIN_POLL_INTERVAL = 0.001
+_IDLE_POLL_INTERVAL = 0.01
+_polled: set[_native.Watcher] = set()
 # A call needs a timeout above zero.
 _MIN_TIMEOUT = 0.001
 # After so many seconds, a loop over an async watch lets other tasks run, even if more changes have arrived.
@@ -207,12 +211,19 @@ class Watch(_Watch[M]):
 def _poll(watcher: _native.Watcher, seconds: float) -> Any:
     """As `watcher.next`, but other greenlets run meanwhile."""
     end = time.monotonic() + seconds
-    while True:
-        response = watcher.poll()
-        left = end - time.monotonic()
-        if response is not None or left <= 0:
-            return response
-        time.sleep(min(left, _POLL_INTERVAL))
+    pause = _MIN_POLL_INTERVAL
+    try:
+        _polled.add(watcher)
+        while True:
+            response = watcher.poll()
+            left = end - time.monotonic()
+            if response is not None or left <= 0:
+                return response
+            time.sleep(min(left, pause))
+            idle_interval = max(_IDLE_POLL_INTERVAL, len(_polled) * _MIN_POLL_INTERVAL)
+            pause = min(2 * pause, idle_interval)
+    finally:
+        _polled.discard(watcher)
 
 
 def next_revision(watch: Watch[Any], timeout: float) -> list[Change]:
