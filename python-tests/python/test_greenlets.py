@@ -328,6 +328,18 @@ print("closed")
 
 
 @pytest.mark.full
+def test_a_request_in_gevents_thread_pool_yields_so_that_a_time_limit_can_fire(node: RaftNode) -> None:
+    program = """
+def in_pool():
+    green.sleep(0)
+    return yields(lambda: run_blocking(cache.get("a")))
+
+print(green.get_hub().threadpool.apply(in_pool))
+"""
+    assert output_of(program, "gevent", node) == ["True"]
+
+
+@pytest.mark.full
 def test_many_idle_watches_are_polled_no_more_than_a_few(node: RaftNode) -> None:
     program = """
 def count(_frame, event, function):

@@ -14,7 +14,7 @@ import sys
 from collections.abc import Callable
 from functools import partial
 from importlib import import_module
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, cast
 
 from raft_py import _interpreter_exit, _native, _threads
 from raft_py._errors import CallInterruptedError, ForkedError, NotRunningError
@@ -56,6 +56,10 @@ def _eventlet() -> _Library:
 
 def _current_greenlet() -> object:
     return sys.modules["greenlet"].getcurrent()
+
+
+def _is_in_gevents_pool() -> bool:
+    return "gevent.threadpool" in sys.modules and type(_current_greenlet()).__module__ == "gevent.threadpool"
 
 
 class _NotReadableError(Exception):
@@ -179,10 +183,6 @@ def _inbox() -> _Inbox | None:
     if _interpreter_exit.exiting_thread is not None:  # The background threads end then.
         return None
     if (gevent := sys.modules.get("gevent.monkey")) and gevent.is_module_patched("socket"):
-        # A thread of gevent's pool has no other greenlets. It can end while a reader waits, which would keep
-        # the inbox's descriptors open.
-        if type(_current_greenlet()).__module__ == "gevent.threadpool":
-            return None
         hub = sys.modules["gevent._hub_local"].get_hub_if_exists()
         return _inbox_of(hub, hub, _gevent)
     if (eventlet := sys.modules.get("eventlet.patcher")) and eventlet.is_monkey_patched("socket"):
@@ -219,6 +219,9 @@ def begin_watch(
     native: _native.Cluster, path: str, timeout: float | None, is_wanted: _IsWanted | None = None
 ) -> _native.Watcher | YieldingWatcher:
     """Begins a watch. If it can, it yields to other greenlets, now and while it waits for changes."""
+    if _is_in_gevents_pool():
+        # The thread can end while the reader of an expired wait remains, which would leak the inbox.
+        return cast(_native.Watcher, native.watch(path, timeout, is_wanted))
     watcher = call_yielding(native, "watch", path, timeout, is_wanted=is_wanted)
     if isinstance(watcher, _native.Watcher):
         return watcher
