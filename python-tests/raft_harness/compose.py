@@ -307,9 +307,13 @@ class ComposeProject:
         """Kills a service's container. Its address becomes unreachable, and its name unknown."""
         if container := self.containers.pop(name, None):
             container.process.kill()
-            inside = ["ip", "netns", "pids", container.network.namespace]
-            eventually(lambda: not run(*inside), f"the processes of {name} have ended")
-            run("ip", "-n", container.network.namespace, "link", "set", "eth0", "down")
+            namespace = container.network.namespace
+            processes = ["ip", "netns", "pids", namespace]
+            eventually(lambda: not run(*processes), f"the processes of {name} have ended")
+            # A process leaves that list before its last thread closes its sockets. Docker waits for that too.
+            connections = ["ss", "--net", namespace, "--no-header", "--tcp", "state", "established"]
+            eventually(lambda: not run(*connections), f"the connections of {name} are closed")
+            run("ip", "-n", namespace, "link", "set", "eth0", "down")
             self.unused_networks.append(container.network)
             self._publish()
 
