@@ -328,6 +328,31 @@ print("closed")
 
 
 @pytest.mark.full
+@pytest.mark.skipif(sys.platform == "win32", reason="needs /dev/fd")
+@pytest.mark.parametrize("library", LIBRARIES)
+def test_a_thread_that_ends_after_an_interrupted_call_leaks_no_descriptor(
+    node: RaftNode, library: str
+) -> None:
+    program = """
+def in_thread():
+    green.sleep(0)
+    with green.Timeout(0.05, False):
+        app.backend._keys.watch(key="key", since=None).next(None)
+    ended.append(True)
+
+ended = []
+run_blocking(cache.get("a"))
+before = sockets()
+for count in range(1, 21):
+    raft_py._threads.start_thread(in_thread)
+    until(lambda: len(ended) == count)
+until(lambda: sockets() < before + 20)
+print("closed")
+"""
+    assert output_of(COUNT_SOCKETS + program, library, node) == ["closed"]
+
+
+@pytest.mark.full
 def test_a_request_in_gevents_thread_pool_yields_so_that_a_time_limit_can_fire(node: RaftNode) -> None:
     program = """
 def in_pool():

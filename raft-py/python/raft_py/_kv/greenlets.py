@@ -14,7 +14,7 @@ import sys
 from collections.abc import Callable
 from functools import partial
 from importlib import import_module
-from typing import Any, NamedTuple, cast
+from typing import Any, NamedTuple
 
 from raft_py import _interpreter_exit, _native, _threads
 from raft_py._errors import CallInterruptedError, ForkedError, NotRunningError
@@ -26,7 +26,8 @@ _CHECK_INTERVAL = 0.25
 # The calls that end with their caller's wait. All others complete: a time limit that passes during a
 # computation fires at the next switch, which is often in a cleanup, such as the release of a lock.
 _CANCELLABLE = ("watch", "wait_for_changes", "grant")
-# Holds the thread's inbox. The hub outlives its thread, so it would keep the inbox's descriptors open.
+# Holds the thread's `inbox`, and the only reference to its `results`, whose descriptors must close when the
+# thread ends. The hub and its suspended greenlets outlive the thread, and can keep the inbox alive.
 _thread_state = _threads.native_local()
 
 
@@ -58,10 +59,6 @@ def _current_greenlet() -> object:
     return sys.modules["greenlet"].getcurrent()
 
 
-def _is_in_gevents_pool() -> bool:
-    return "gevent.threadpool" in sys.modules and type(_current_greenlet()).__module__ == "gevent.threadpool"
-
-
 class _NotReadableError(Exception):
     """A wait for a descriptor has timed out."""
 
@@ -88,7 +85,6 @@ class _Inbox:
         self._hub = hub
         self._library = library
         self._process = _native.Process()
-        self._results = _native.Results()
         # It runs only while calls wait. A forked child of eventlet that inherits a registration of the
         # descriptor can hang its parent.
         self._reader: object = None
@@ -120,7 +116,7 @@ class _Inbox:
         try:
             self._callers.add(caller)
             self._waiting[call.ended] = call
-            task = getattr(native, name)(*arguments, (self._results, call))
+            task = getattr(native, name)(*arguments, (_thread_state.results, call))
             native.start_batch()
             self._wait(call, seconds, partial(self._check, native, task, is_wanted))
         finally:
@@ -160,16 +156,17 @@ class _Inbox:
                 self._deliver()
                 if not self._waiting:
                     return
+                descriptor = _thread_state.results.fileno()
                 with contextlib.suppress(_NotReadableError):
                     self._library.wait_until_readable(
-                        self._results.fileno(), timeout=_CHECK_INTERVAL, timeout_exc=_NotReadableError()
+                        descriptor, timeout=_CHECK_INTERVAL, timeout_exc=_NotReadableError()
                     )
         finally:
             self._reader = None
 
     def _deliver(self) -> None:
         """Wakes the callers whose results have arrived. If this is interrupted, the next reader continues."""
-        self._results.settle()
+        _thread_state.results.settle()
         for ended, outcome in list(self._arrived.items()):
             if (call := self._waiting.get(ended)) is not None:
                 call.outcome = outcome
@@ -200,6 +197,7 @@ def _inbox_of(hub: object, loop_greenlet: object, library: Callable[[], _Library
     inbox: _Inbox | None = getattr(_thread_state, "inbox", None)
     if inbox is None or not inbox.belongs_to(hub):
         inbox = _Inbox(hub, library())
+        _thread_state.results = _native.Results()
         _thread_state.inbox = inbox
     # A signal handler or a finalizer that runs in the reader, or within another call, would wait for itself.
     return None if inbox.is_used_by(caller) else inbox
@@ -219,9 +217,6 @@ def begin_watch(
     native: _native.Cluster, path: str, timeout: float | None, is_wanted: _IsWanted | None = None
 ) -> _native.Watcher | YieldingWatcher:
     """Begins a watch. If it can, it yields to other greenlets, now and while it waits for changes."""
-    if _is_in_gevents_pool():
-        # The thread can end while the reader of an expired wait remains, which would leak the inbox.
-        return cast(_native.Watcher, native.watch(path, timeout, is_wanted))
     watcher = call_yielding(native, "watch", path, timeout, is_wanted=is_wanted)
     if isinstance(watcher, _native.Watcher):
         return watcher
