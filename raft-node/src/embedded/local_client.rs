@@ -191,21 +191,25 @@ async fn with_deadline<T>(
 }
 
 /// Retries a write while this node or the leader rejects it as overloaded. Such an attempt has no effect.
+///
+/// The retries end after a fifth of the timeout. An overloaded node has a long queue, so a write that it
+/// accepted later would time out there, and its outcome would be unknown.
 async fn retry_overloaded<T, F>(deadline: Instant, send: impl Fn() -> F) -> Result<T, Failure>
 where
     F: Future<Output = Result<T, Failure>>,
 {
+    let retry_until = Instant::now() + remaining(deadline) / 5;
     let mut backoff = FIRST_BACKOFF;
     loop {
         let failure = match send().await {
             Err(failure) if failure.code == FailureCode::Overloaded => failure,
             done => return done,
         };
-        // An attempt just before the deadline would end with an unknown outcome.
-        if remaining(deadline) < 2 * backoff {
+        let pause = with_jitter(backoff).min(remaining(retry_until));
+        Box::pin(sleep(pause)).await;
+        if remaining(retry_until).is_zero() {
             return Err(failure);
         }
-        Box::pin(sleep(with_jitter(backoff))).await;
         backoff = MAX_BACKOFF.min(2 * backoff);
     }
 }
@@ -232,4 +236,26 @@ pub(crate) fn parse_key(text: &str) -> Result<Key, Failure> {
 /// Returns a report in JSON.
 pub(super) fn document(report: &impl Serialize) -> Result<String, Failure> {
     serde_json::to_string(report).map_err(|error| Failure::new(FailureCode::Failed, error.to_string()))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+    use std::future::ready;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn an_overloaded_write_is_retried_only_early_in_its_timeout() {
+        let attempts = Cell::new(0);
+        let rejected = || {
+            attempts.set(attempts.get() + 1);
+            ready(Err::<(), _>(Failure::new(FailureCode::Overloaded, "too many requests")))
+        };
+        let deadline = Instant::now() + Duration::from_millis(2500);
+        let failure = retry_overloaded(deadline, rejected).await.unwrap_err();
+        assert_eq!(failure.code, FailureCode::Overloaded);
+        // Even with the shortest pauses, the ninth attempt would begin after 500 ms.
+        assert!(attempts.get() <= 8, "{attempts:?}");
+    }
 }
