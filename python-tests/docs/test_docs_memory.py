@@ -17,6 +17,7 @@ from raft_harness.http import Http, Unreachable
 from raft_harness.large_writes import LARGE_VALUE, put_large, start_with_lasting_leader
 from raft_harness.process import REPOSITORY
 from raft_harness.procfs import memory_bytes
+from raft_harness.waiting import WaitTimeout
 from raft_harness.watch_stream import Watch
 from raft_py import RaftClient
 from suite_footprint import hit_counters
@@ -113,8 +114,15 @@ def write_store(cluster: Cluster, store_mib: int, keys: int, dice: random.Random
 
 
 def take_snapshot(cluster: Cluster) -> None:
-    index = cluster.wait_for_leader().http.post("/api/snapshot", {}).ok()["index"]
-    eventually(lambda: all(it.status()["snapshot_index"] >= index for it in cluster.alive), "a snapshot", 300)
+    def request(seconds):
+        index = cluster.wait_for_leader().http.post("/api/snapshot", {}).ok()["index"]
+        nodes = cluster.alive
+        eventually(lambda: all(it.status()["snapshot_index"] >= index for it in nodes), "a snapshot", seconds)
+
+    try:
+        request(60)
+    except WaitTimeout:  # A follower skips a snapshot if it is still writing an automatic one.
+        request(300)
 
 
 def peak_mib(node: Node) -> float:
@@ -135,7 +143,8 @@ def test_a_member_with_a_full_store_catches_up_from_a_snapshot_within_its_limit(
     make_cluster: MakeCluster, kind: type[Cluster]
 ) -> None:
     store_mib, keys = quota(EXAMPLE)
-    cluster = make_cluster(kind=kind, arguments=LONG_ELECTION_TIMEOUTS, env=LONG_REQUEST_TIMEOUT).start()
+    cluster = make_cluster(kind=kind, env=LONG_REQUEST_TIMEOUT)
+    start_with_lasting_leader(cluster)  # The member must not lead, because the rule gives a leader more.
     member, dice = cluster[2], random.Random(1)
     write_store(cluster, store_mib, keys, dice)
     take_snapshot(cluster)
