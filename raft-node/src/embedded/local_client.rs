@@ -8,6 +8,7 @@ use serde::Serialize;
 
 use crate::api::Request;
 use crate::api::error::RequestError;
+use crate::api::metrics::NodeMetrics;
 use crate::failure::{Failure, FailureCode};
 use crate::node::numbered_writes::{NumberedWrite, NumberedWriteError};
 use crate::node::{
@@ -133,7 +134,7 @@ impl LocalClient {
             let write = NumberedWrite { node: &self.node, sessions, deadline, grace: DEADLINE_GRACE };
             write.send(&attempt).map_err(|error| self.failure_of(error))
         };
-        retry_overloaded(deadline, send).await
+        retry_overloaded(self.node.node_metrics(), deadline, send).await
     }
 
     /// Sends a write that needs no sequence number. It fails with `late` if the node does not respond.
@@ -151,7 +152,7 @@ impl LocalClient {
             let write = WriteOptions { session: None, timeout: Some(remaining(deadline)) };
             Ok(with_deadline(deadline, late, attempt(write)).await??)
         };
-        retry_overloaded(deadline, send).await
+        retry_overloaded(self.node.node_metrics(), deadline, send).await
     }
 
     fn failure_of(&self, error: NumberedWriteError) -> Failure {
@@ -190,26 +191,32 @@ async fn with_deadline<T>(
     done.ok_or_else(|| Failure::new(late, "the node did not answer in time"))
 }
 
-/// Retries a write while this node or the leader rejects it as overloaded. Such an attempt has no effect.
+/// Retries a write that the leader rejects as overloaded, because its disk may be behind only for a moment.
+/// Such an attempt has no effect.
 ///
-/// The retries end after a fifth of the timeout. An overloaded node has a long queue, so a write that it
-/// accepted later would time out there, and its outcome would be unknown.
-async fn retry_overloaded<T, F>(deadline: Instant, send: impl Fn() -> F) -> Result<T, Failure>
+/// A write that enters a long queue late times out there, and its outcome is unknown. So the retries end after
+/// half of the timeout, or as soon as this node's own `max_requests` rejects a request.
+async fn retry_overloaded<T, F>(
+    metrics: &NodeMetrics,
+    deadline: Instant,
+    send: impl Fn() -> F,
+) -> Result<T, Failure>
 where
     F: Future<Output = Result<T, Failure>>,
 {
-    let retry_until = Instant::now() + remaining(deadline) / 5;
+    let retry_until = deadline - remaining(deadline) / 2;
+    let local_rejections = metrics.overloaded.get();
     let mut backoff = FIRST_BACKOFF;
     loop {
         let failure = match send().await {
             Err(failure) if failure.code == FailureCode::Overloaded => failure,
             done => return done,
         };
-        let pause = with_jitter(backoff).min(remaining(retry_until));
-        Box::pin(sleep(pause)).await;
-        if remaining(retry_until).is_zero() {
+        let left = remaining(retry_until);
+        if left.is_zero() || metrics.overloaded.get() != local_rejections {
             return Err(failure);
         }
+        Box::pin(sleep(with_jitter(backoff).min(left))).await;
         backoff = MAX_BACKOFF.min(2 * backoff);
     }
 }
@@ -245,17 +252,33 @@ mod tests {
 
     use super::*;
 
-    #[tokio::test]
-    async fn an_overloaded_write_is_retried_only_early_in_its_timeout() {
+    /// Returns the number of attempts of a write that is always rejected.
+    async fn attempts(timeout: Duration, is_rejected_locally: bool) -> u32 {
+        let metrics = NodeMetrics::default();
         let attempts = Cell::new(0);
-        let rejected = || {
+        let send = || {
             attempts.set(attempts.get() + 1);
-            ready(Err::<(), _>(Failure::new(FailureCode::Overloaded, "too many requests")))
+            if is_rejected_locally {
+                metrics.overloaded.add_one();
+            }
+            ready(Err::<(), _>(Failure::from(RequestError::Overloaded)))
         };
-        let deadline = Instant::now() + Duration::from_millis(2500);
-        let failure = retry_overloaded(deadline, rejected).await.unwrap_err();
+        let failure = retry_overloaded(&metrics, Instant::now() + timeout, send).await.unwrap_err();
         assert_eq!(failure.code, FailureCode::Overloaded);
-        // Even with the shortest pauses, the ninth attempt would begin after 500 ms.
-        assert!(attempts.get() <= 8, "{attempts:?}");
+        attempts.get()
+    }
+
+    #[tokio::test]
+    async fn a_write_that_the_leader_rejects_is_retried_for_half_of_its_timeout() {
+        let began = Instant::now();
+        let attempts = attempts(Duration::from_secs(4), false).await;
+        assert!(began.elapsed() >= Duration::from_secs(2));
+        // Even with the shortest pauses, no more attempts fit into two seconds.
+        assert!(attempts <= 21, "{attempts}");
+    }
+
+    #[tokio::test]
+    async fn a_write_beyond_the_nodes_own_limit_fails_at_once() {
+        assert_eq!(attempts(Duration::from_secs(4), true).await, 1);
     }
 }

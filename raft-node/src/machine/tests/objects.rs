@@ -192,18 +192,19 @@ fn an_object_that_hangs_uses_up_only_its_own_requests() {
     std::thread::scope(|scope| {
         let calls = [(); 4].map(|()| scope.spawn(|| add(&node, "gate")));
         until("its requests are taken", || waiting(&node) == 4);
-        let retried = scope.spawn(|| add(&node, "gate"));
-        let brief = Call { timeout: Some(Duration::from_millis(100)), ..Call::default() };
-        let refused = node.propose_on(Some("gate"), Bytes::from_static(b"1"), brief);
+        let refused = add(&node, "gate").map_err(|failure| failure.code);
         set(&node, 1);
         let other = add(&node, "sum");
         let ready = node.ready(Call::default());
         gate.is_shut.store(false, SeqCst);
-        assert_eq!(refused.map_err(|failure| failure.code), Err(FailureCode::Overloaded));
+        assert_eq!(refused, Err(FailureCode::Overloaded));
         assert!(other.is_ok() && ready.is_ok(), "{other:?} {ready:?}");
-        retried.join().unwrap().expect("a call waits for capacity within its timeout");
         calls.into_iter().for_each(|call| drop(call.join().unwrap().unwrap()));
     });
+    let metrics = node.metrics(patient()).unwrap();
+    let rejections =
+        metrics.lines().find(|line| line.starts_with(r#"raft_limit_refused_total{limit="requests"}"#));
+    assert!(rejections.is_some_and(|line| line.ends_with(" 1")), "the call was retried: {rejections:?}");
 }
 
 #[test]
