@@ -87,7 +87,10 @@ def python_queue(node, tag):
 
 
 def python_write(run, on):
-    return Operation(OBJECTS[on], run, on, lambda node: getattr(node, on).tags(), is_read_local=True)
+    """An object's first call after a start makes two requests, because it asks for the cluster version."""
+    return Operation(
+        OBJECTS[on], run, on, lambda node: getattr(node, on).tags(), is_read_local=True, requests=2
+    )
 
 
 PYTHON = {
