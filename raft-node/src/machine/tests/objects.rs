@@ -193,18 +193,17 @@ fn an_object_that_hangs_uses_up_only_its_own_requests() {
         let calls = [(); 4].map(|()| scope.spawn(|| add(&node, "gate")));
         until("its requests are taken", || waiting(&node) == 4);
         let refused = add(&node, "gate").map_err(|failure| failure.code);
+        let metrics = node.metrics(patient()).unwrap();
         set(&node, 1);
         let other = add(&node, "sum");
         let ready = node.ready(Call::default());
         gate.is_shut.store(false, SeqCst);
         assert_eq!(refused, Err(FailureCode::Overloaded));
+        let one_attempt = r#"raft_limit_refused_total{limit="requests"} 1"#;
+        assert!(metrics.lines().any(|line| line == one_attempt), "the call was retried: {metrics}");
         assert!(other.is_ok() && ready.is_ok(), "{other:?} {ready:?}");
         calls.into_iter().for_each(|call| drop(call.join().unwrap().unwrap()));
     });
-    let metrics = node.metrics(patient()).unwrap();
-    let rejections =
-        metrics.lines().find(|line| line.starts_with(r#"raft_limit_refused_total{limit="requests"}"#));
-    assert!(rejections.is_some_and(|line| line.ends_with(" 1")), "the call was retried: {rejections:?}");
 }
 
 #[test]
