@@ -262,6 +262,12 @@ impl Admission {
         self.introduced.retain(|id, _| before.contains(id) || !next.contains(id));
     }
 
+    /// Discards the unlisted introductions of the names that this server adds as the leader. They are from an
+    /// earlier membership, perhaps of another host. A follower keeps them, because its log may be behind.
+    pub(super) fn forget_unlisted_added(&mut self, before: &Configuration, next: &Configuration) {
+        self.unlisted.retain(|id, _| before.contains(id) || !next.contains(id));
+    }
+
     #[inline]
     pub(super) fn deadline(&self) -> Option<Time> {
         if self.unanswered.is_empty() && self.other_clusters.expiries.is_empty() {

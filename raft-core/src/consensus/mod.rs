@@ -547,6 +547,9 @@ impl Consensus {
             if !self.has_new_directory() {
                 self.admission.forget_added(self.configurations.current(), next);
             }
+            if self.leads() {
+                self.admission.forget_unlisted_added(self.configurations.current(), next);
+            }
             self.configurations.note(&entry);
         }
         self.log.append(entry);

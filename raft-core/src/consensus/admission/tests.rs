@@ -249,6 +249,23 @@ fn later_messages_of_another_cluster_do_not_change_the_reported_cause() {
 }
 
 #[test]
+fn a_leader_that_adds_a_name_again_does_not_name_the_disk_of_its_earlier_host() {
+    let mut with_learner = two();
+    with_learner.members.insert(named("n9"), Member { role: MemberRole::Learner, ..Member::default() });
+    let mut consensus = member(3, two());
+    assert_eq!(answer(&mut consensus, "n9", hello(4, &["n1", "n2", "n9"])), Some(welcome_unlisted()));
+
+    consensus.append_to_log(configuration_at(4, with_learner.clone()));
+    assert_eq!(consensus.admission.unlisted().count(), 1, "a follower that catches up needs it");
+
+    consensus.append_to_log(configuration_at(5, two()));
+    consensus.hard_state.term = Term(1);
+    consensus.become_leader();
+    consensus.append_to_log(configuration_at(7, with_learner));
+    assert_eq!(consensus.admission.unlisted().count(), 0);
+}
+
+#[test]
 fn a_peer_cannot_make_this_server_keep_more_unlisted_peers_than_members() {
     let mut consensus = member(3, two());
     let mut is_welcome = |n: usize| {
