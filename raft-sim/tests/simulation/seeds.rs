@@ -58,6 +58,7 @@ fn seeds_that_failed_with_forced_faults_pass() {
         (6_600_055_859, &[Fault::Wipe], "each leader of a losing branch had time to readmit its predecessor"),
         (9_300_003_479, &both, "the check took the logs of two clusters for compatible"),
         (9_500_007_014, &both, "the newest log was on a server whose removal was rolled back"),
+        (255_083_677_000_431, &both, "a leader named the disk of a removed host from its old introduction"),
         (742_978_762_000_033, &both, "a forked member did not reject the leader of a term that it knew"),
     ] {
         assert_eq!(run_forcing(seed, &Options::default(), forced).failure, None, "{seed}: {cause}");
