@@ -194,8 +194,8 @@ async fn with_deadline<T>(
 /// Retries a write that the leader rejects as overloaded, because its disk may be behind only for a moment.
 /// Such an attempt has no effect.
 ///
-/// A write that enters a long queue late times out there, and its outcome is unknown. So the retries end after
-/// half of the timeout, or as soon as this node's own `max_requests` rejects a request.
+/// A write that enters a long queue late times out there, and its outcome is unknown. So the retries end
+/// after half of the timeout, or as soon as this node's own `max_requests` rejects a request.
 async fn retry_overloaded<T, F>(
     metrics: &NodeMetrics,
     deadline: Instant,
