@@ -5,7 +5,6 @@ Each trigger is a generator. It injects the fault before its first `yield`, and 
 
 import contextlib
 import importlib.util
-import os
 import subprocess
 import sys
 import threading
@@ -235,32 +234,30 @@ def no_snapshot(scene: AlertClusters) -> Generator[None]:
         node.http.post("/api/snapshot", {}).ok()
 
 
-CPU_HOG = """
-import os, time
-os.sched_setaffinity(0, {0})
-os.sched_setscheduler(0, os.SCHED_FIFO, os.sched_param(1))
+# The alert needs 1 % of the iterations to be interrupted. Each takes microseconds, so the node must run only
+# very briefly between the pauses.
+PAUSE_REPEATEDLY = """
+import os, signal, sys, time
 while True:
-    end = time.monotonic() + 0.07
-    while time.monotonic() < end:
-        pass
-    time.sleep(0.005)
+    os.kill(int(sys.argv[1]), signal.SIGSTOP)
+    time.sleep(0.07)
+    os.kill(int(sys.argv[1]), signal.SIGCONT)
+    time.sleep(0.0003)
 """
 
 
 def busy(scene: AlertClusters) -> Generator[None]:
-    """Another process occupies the node's CPU for 70 ms at a time. This needs root."""
+    """The node gets no CPU time for 70 ms at a time."""
     node = scene.follower()
     assert node.process is not None
-    for task in Path(f"/proc/{node.process.pid}/task").iterdir():
-        with contextlib.suppress(ProcessLookupError):  # The thread has just exited.
-            os.sched_setaffinity(int(task.name), {0})
-    with Load([node], writers=4, pace=0), subprocess.Popen([sys.executable, "-c", CPU_HOG]) as greedy:
+    command = [sys.executable, "-c", PAUSE_REPEATEDLY, str(node.process.pid)]
+    with Load([scene.main.wait_for_leader()], writers=4), subprocess.Popen(command) as pauser:
         try:
             while True:
-                assert greedy.poll() is None, "it runs"
+                assert pauser.poll() is None, "it runs"
                 yield
         finally:
-            greedy.kill()
+            pauser.kill()
             node.kill()
 
 
