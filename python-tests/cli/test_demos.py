@@ -14,7 +14,7 @@ import pytest
 from raft_harness import TIMEOUT, Process, eventually, server_binary
 from raft_harness.cli import CommandResult, raft_server
 from raft_harness.http import Http
-from raft_harness.ports import free_ports
+from raft_harness.ports import FIRST, LAST, free_ports
 from raft_harness.procfs import children, process_state
 from regenerate_demos import DEMOS, run, saved
 
@@ -201,6 +201,17 @@ def test_an_interrupt_cleans_up(scratch: Path, name: str, number: signal.Signals
     running.resume().says("1. ").process.send(number)
     assert running.process.wait() == 130
     assert GOOD not in running.process.output()
+
+
+@pytest.mark.full
+def test_a_demo_takes_no_port_that_another_test_may_have_chosen(scratch: Path) -> None:
+    running = RunningDemo(scratch, "consistency", "--step").says("Press Enter")
+    commands = "".join(Path(f"/proc/{server}/cmdline").read_text() for server in running.servers())
+    running.resume().process.send(signal.SIGTERM)
+    running.process.wait()
+    ports = [int(port) for port in re.findall(r"\0node_\d\0(\d+)\0", commands)]
+    assert len(ports) >= 3
+    assert [port for port in ports if FIRST <= port <= LAST] == []
 
 
 @pytest.mark.full
