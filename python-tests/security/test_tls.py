@@ -249,6 +249,14 @@ def test_a_client_with_a_ca_is_not_told_to_give_up_tls(make_cluster: MakeCluster
         assert "http://" not in refused.err
 
 
+def test_a_client_with_a_ca_is_told_only_to_change_its_scheme(make_cluster: MakeCluster) -> None:
+    cluster = make_cluster(1, kind=TlsCluster).start()
+    options = ["--endpoints", f"http://{cluster[0].address}", "--tls-ca", str(cluster.certificates.authority)]
+    refused = raft_server("client", "get", "k", *options)
+    assert "use https://" in refused.err
+    assert "RAFT_TLS_CA" not in refused.err
+
+
 def test_callers_without_tls_are_told_which_files_they_need(
     make_cluster: MakeCluster, tmp_path: Path
 ) -> None:

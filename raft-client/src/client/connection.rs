@@ -119,6 +119,8 @@ pub(super) struct Endpoint {
     /// the next.
     pub(super) tokens: Vec<Token>,
     connector: Connector,
+    /// Whether the client has a CA certificate. With `http://`, this endpoint does not use it.
+    pub(super) client_has_ca: bool,
     backoff: HandshakeBackoff,
     pub(super) pools: Pools,
     pub(super) watches: WatchConnections,
@@ -204,8 +206,9 @@ impl Endpoint {
     pub(super) fn parse(text: &str, connector: &Connector) -> Result<Endpoint, ClientError> {
         let invalid = |error: String| ClientError::InvalidInput(format!("bad endpoint: {error}"));
         let EndpointParts { scheme, secret, address } = EndpointParts::of(text);
+        let client_has_ca = connector.has_tls();
         let connector = if scheme == Some("http") { Connector::default() } else { connector.clone() };
-        if scheme == Some("https") && !connector.has_tls() {
+        if scheme == Some("https") && !client_has_ca {
             return Err(invalid(format!(
                 "https://{address} needs the certificate of the cluster's authority: name its file in \
                  RAFT_TLS_CA"
@@ -213,7 +216,7 @@ impl Endpoint {
         }
         let endpoint = Endpoint::new(address, connector).map_err(invalid)?;
         let token = secret.map(|secret| token_in_url(secret, address)).transpose().map_err(invalid)?;
-        Ok(Endpoint { tokens: token.into_iter().collect(), ..endpoint })
+        Ok(Endpoint { tokens: token.into_iter().collect(), client_has_ca, ..endpoint })
     }
 
     /// Creates an endpoint without tokens or connections.
@@ -225,6 +228,7 @@ impl Endpoint {
             port,
             host_header: HeaderValue::from_str(address).map_err(|error| error.to_string())?,
             tokens: Vec::new(),
+            client_has_ca: connector.has_tls(),
             connector,
             backoff: HandshakeBackoff::default(),
             pools: Pools::default(),
@@ -241,7 +245,7 @@ impl Endpoint {
     /// The same endpoint, without the connections.
     pub(super) fn unconnected(&self) -> Endpoint {
         let endpoint = Endpoint::new(&self.address, self.connector.clone()).expect("it was parsed before");
-        Endpoint { tokens: self.tokens.clone(), ..endpoint }
+        Endpoint { tokens: self.tokens.clone(), client_has_ca: self.client_has_ca, ..endpoint }
     }
 
     /// Sends a request and reads the whole response before `deadline`.
