@@ -47,7 +47,7 @@ impl Consensus {
     }
 
     /// Whether this server goes by the members of a new cluster that it was started with.
-    fn is_first_member_without_log(&self) -> bool {
+    pub(super) fn is_first_member_without_log(&self) -> bool {
         let has_no_log = self.configurations.index() == LogIndex::ZERO && self.knows_configuration();
         has_no_log && !self.is_waiting_to_be_added()
     }
