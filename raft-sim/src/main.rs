@@ -15,7 +15,8 @@ use clap::Parser;
 #[cfg(feature = "planted-bugs")]
 use planted::Bug;
 use raft_sim::recorded_history::{HistoryReport, RecordedHistory};
-use raft_sim::{Fault, Options, RunResult, RunStats, minimise, playground, run_forcing};
+use raft_sim::{Coverage, Fault, Options, RunResult, RunStats};
+use raft_sim::{minimise, playground, run_forcing, run_with_coverage};
 
 /// A deterministic simulator. Each seed runs a cluster of the production replica under random faults.
 #[derive(Debug, Parser)]
@@ -244,17 +245,19 @@ fn run_seeds(options: &Options, args: &Args) -> ExitCode {
     let next = AtomicU64::new(args.from);
     let is_over = AtomicBool::new(false);
     let total = Mutex::new(RunStats::default());
+    let total_coverage = Mutex::new(Coverage::default());
     let failed = Mutex::new(Vec::new());
     std::thread::scope(|scope| {
         for _ in 0..jobs(args).max(1) {
             scope.spawn(|| {
                 let mut counts = RunStats::default();
+                let mut coverage = Coverage::default();
                 while !is_over.load(Ordering::Relaxed) {
                     let seed = next.fetch_add(1, Ordering::Relaxed);
                     if seed >= end {
                         break;
                     }
-                    let found = run_forcing(seed, options, &args.force);
+                    let found = run_with_coverage(seed, options, &args.force, &mut coverage);
                     counts.add(&found.counts);
                     if shows_progress && seed.is_multiple_of(20) {
                         eprint!("{} of {} seeds\r", seed - args.from, args.seeds);
@@ -268,6 +271,7 @@ fn run_seeds(options: &Options, args: &Args) -> ExitCode {
                     is_over.fetch_or(args.seconds.is_some_and(late), Ordering::Relaxed);
                 }
                 total.lock().expect("nobody panics holding it").add(&counts);
+                total_coverage.lock().expect("nobody panics holding it").add(&coverage);
             });
         }
     });
@@ -276,6 +280,7 @@ fn run_seeds(options: &Options, args: &Args) -> ExitCode {
     }
     let counts = total.into_inner().expect("done");
     let failed = failed.into_inner().expect("done");
+    println!("{}", total_coverage.into_inner().expect("done"));
     println!("{}", counts.to_text(began.elapsed().as_secs_f64()));
     if args.faults {
         print!("{}", counts.faults_to_text());

@@ -12,6 +12,7 @@
 //! | the commit index never decreases | Figure 2 | `monotonic_commit` |
 //! | a leader commits by counting only entries of its own term | §5.4.2 | `commit_rule` |
 //! | servers use the latest configuration in their log; voters change jointly | §6 | `configurations` |
+//! | a server reports its removal only once that is committed | §6 | `reported_removal` |
 //! | state is durable before a message depends on it | Figure 2, §5.3 | `persist_before_send` |
 //! | pre-votes and stale messages change nothing | dissertation §9.6, paper §5.1 | `ignored_messages` |
 //! | a follower asks only its own leader for a read index | dissertation §6.4 | `read_requests` |
@@ -54,6 +55,7 @@
 //! | A Value From Nowhere | a client read a value that no client wrote |
 //! | Quiet | after all faults have healed, a removed server causes an election within ten timeouts |
 //! | Removed | by then a removed server that reaches the leader does not know it, or stands for election |
+//! | Core Liveness | connected hosts that could elect a leader do not, or do not follow it, or commit no write |
 //! | Liveness | a healed cluster does not converge and serve within 20 s and 20 election timeouts |
 
 pub(crate) mod backward_compatibility;
@@ -74,6 +76,7 @@ mod one_vote_per_term;
 mod persist_before_send;
 pub(crate) mod quorum;
 pub(crate) mod read_requests;
+mod reported_removal;
 pub(crate) mod restores;
 mod sequential_replay;
 pub(crate) mod snapshot_corruption;
@@ -266,6 +269,7 @@ impl Checks {
         self.leader_append_only.check(server.at, server.id, consensus);
         self.configurations.check(server, kept, &self.leader_completeness);
         self.leader_completeness.note_committed(server, consensus);
+        reported_removal::check(consensus, &self.leader_completeness);
         self.persist_before_send.check_commit(server.at, consensus, &self.servers, &self.log_matching);
         self.monotonic_commit.check(server.at, server.id, consensus.commit_index());
         self.commit_rule.check(server.at, server.id, consensus);

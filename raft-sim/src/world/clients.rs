@@ -157,15 +157,15 @@ impl World {
         }
     }
 
-    /// Sends one request to this server, without deduplication or retries. The first client sends it, so that
-    /// one must have no operations of its own.
-    pub(super) fn ask_once(&mut self, at: usize, kind: OperationKind) {
+    /// Sends one request to this server, without deduplication or retries, and returns its operation. The
+    /// first client sends it, and does not wait for the response.
+    pub(super) fn ask_once(&mut self, at: usize, kind: OperationKind) -> usize {
         let client = 0;
         let operation = self.history.ask(kind, self.now);
-        self.clients.clients[client].protection = Deduplication::None;
         self.log_story(|| format!("client {client} asks n{} for operation {operation}: {kind:?}", at + 1));
         let question = self.question(client, operation, kind);
         self.send_to(at, client, operation, question);
+        operation
     }
 
     fn choose(&mut self, client: usize) -> OperationKind {
@@ -452,6 +452,7 @@ impl Client {
     fn step(&mut self, at: usize, operation: usize, kind: OperationKind) -> Option<Box<SessionStep>> {
         let (name, sequence) = match self.protection {
             Deduplication::None => return None,
+            _ if !kind.is_repeatable() => return None,
             Deduplication::Keys => (format!("key {operation}"), Sequence::Only),
             Deduplication::Session if kind == OperationKind::Open => {
                 (format!("session {at}"), Sequence::Open)

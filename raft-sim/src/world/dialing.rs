@@ -160,8 +160,8 @@ impl World {
         if node.dialers.by_name.get(peer).is_none_or(|dialer| dialer.number != number) {
             return;
         }
-        if node.paused_until > self.now {
-            return self.schedule_step(from, peer, node.paused_until.since(self.now), step);
+        if let Some(wait) = self.wait_for_pause(from) {
+            return self.schedule_step(from, peer, wait, step);
         }
         match step {
             DialStep::Connect if node.dialers.is_refused_as_copy => {}
@@ -176,6 +176,12 @@ impl World {
         }
     }
 
+    /// If a process is paused, how long to wait before looking again. Healing can end a long pause early.
+    fn wait_for_pause(&self, at: usize) -> Option<Duration> {
+        let paused_until = self.nodes[at].paused_until;
+        (paused_until > self.now).then(|| paused_until.since(self.now).min(CONNECT_TIMEOUT))
+    }
+
     fn attempt(&mut self, from: usize, peer: &NodeId) {
         if self.faults.strikes(Fault::SlowDial) {
             let after = Duration::from_millis(self.faults.dice(Fault::SlowDial).between(1, 1000));
@@ -187,9 +193,10 @@ impl World {
             let after = if self.links.has_dial_timeouts { CONNECT_TIMEOUT } else { Duration::ZERO };
             return self.schedule_step(from, peer, after, DialStep::Fail(address));
         };
-        let paused_for = self.nodes[to].paused_until.max(self.now).since(self.now);
-        if self.nodes[to].is_up() && !paused_for.is_zero() {
-            return self.schedule_step(from, peer, paused_for, DialStep::Connect);
+        if self.nodes[to].is_up()
+            && let Some(wait) = self.wait_for_pause(to)
+        {
+            return self.schedule_step(from, peer, wait, DialStep::Connect);
         }
         match self.handshake(from, peer, to) {
             Ok(()) => self.open(from, to),

@@ -19,6 +19,7 @@ use raft_core::types::{Level, LogIndex, NodeId, Time};
 
 use super::World;
 use super::events::SimEvent;
+use super::network::directions_between;
 use super::node::Node;
 use super::slow_links::LinkSettings;
 use crate::Options;
@@ -224,8 +225,7 @@ impl World {
     }
 
     pub(super) fn partition_for(&mut self, some: &[usize], others: &[usize], millis: u64) {
-        let pairs = some.iter().flat_map(|a| others.iter().flat_map(|b| [(*a, *b), (*b, *a)]));
-        let number = self.network.cut(pairs.collect(), 1, millis);
+        let number = self.network.cut(directions_between(some, others), 1, millis);
         self.queue.put(self.now + Duration::from_millis(millis), SimEvent::Cut { number });
     }
 

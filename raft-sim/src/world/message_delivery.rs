@@ -15,7 +15,7 @@ use crate::disk::CrashKind;
 use crate::fault::Fault;
 
 /// A connection ends after this time without a response from the other side.
-const CONNECTION_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const CONNECTION_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl World {
     pub(super) fn way(&mut self) -> Duration {

@@ -58,6 +58,11 @@ pub(crate) struct Partition {
     pub(crate) period: u64,
 }
 
+/// Both directions of all links between two groups of servers.
+pub(super) fn directions_between(some: &[usize], others: &[usize]) -> Vec<(usize, usize)> {
+    some.iter().flat_map(|a| others.iter().flat_map(|b| [(*a, *b), (*b, *a)])).collect()
+}
+
 impl Network {
     pub(crate) fn new(servers: usize) -> Network {
         let links = vec![Link::default(); servers * servers];

@@ -213,6 +213,13 @@ bugs! {
     RemovedHeard,
     /// A removed server keeps standing for election (paper §6).
     RemovedStands,
+    /// A server takes its own configuration for newer than any at a lower index, although it is not
+    /// committed, and a leader may have overwritten it.
+    UncommittedConfigurationWins,
+    /// A server tells a peer of a removal that is not committed.
+    UncommittedRemovalReported,
+    /// A server with a log infers its removal from a peer's configuration, which may not be committed.
+    RemovalInferred,
     /// A configuration stays in force after its log entry is truncated (paper §6).
     ConfigurationOutlivesTruncation,
 
