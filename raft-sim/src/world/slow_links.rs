@@ -86,6 +86,7 @@ mod tests {
 
     use super::*;
     use crate::disk::CrashKind;
+    use crate::history::OperationKind;
     use crate::plan::{CrashMode, SimulationPlan};
 
     const SEEDS: u64 = 4;
@@ -136,6 +137,34 @@ mod tests {
         for seed in 0..SEEDS {
             let world = cluster(seed, 40, adaptive(Some(20_000)), 2);
             assert_eq!(elections_under_load(world), 0, "seed {seed}");
+        }
+    }
+
+    /// The follower's acknowledgements wait behind the commands that it forwards. Each is too short to be
+    /// observed while it arrives. The responses are small: large ones can still depose the leader.
+    #[test]
+    fn bursts_at_a_follower_cause_no_election_while_a_member_is_down() {
+        const BYTES_PER_SECOND: u64 = 200_000;
+        for seed in 0..2 * SEEDS {
+            let mut world =
+                cluster(seed, [2, 40][seed as usize / 2 % 2], adaptive(Some(BYTES_PER_SECOND)), 1);
+            world.plan.padding = BYTES_PER_SECOND / 100;
+            let (leading, term) = leader(&world).expect("a leader");
+            let followers: Vec<usize> = (0..world.nodes.len()).filter(|at| *at != leading).collect();
+            // The others are the smallest quorum.
+            let (down, running) = followers.split_at(followers.len() / 2);
+            world.pass(world.now + Duration::from_secs(5));
+            down.iter().for_each(|at| world.crash(*at, CrashKind::Process));
+            world.queue.retain(|event| !matches!(event, SimEvent::Start { .. }));
+            for _ in 0..3 {
+                let at = world.clients.rng.pick(running).expect("not empty");
+                let count = world.clients.rng.between(100, 400);
+                let write = OperationKind::Set { key: 0, protected: false };
+                let writes: Vec<usize> = (0..count).map(|_| world.ask_once(at, write)).collect();
+                world.pass(world.now + Duration::from_secs(5));
+                assert_eq!(leader(&world), Some((leading, term)), "seed {seed}");
+                assert!(writes.iter().any(|write| world.history.is_answered(*write)), "seed {seed}");
+            }
         }
     }
 

@@ -57,6 +57,23 @@ fn a_late_read_index_serves_only_the_reads_that_arrived_before_its_request() {
 }
 
 #[test]
+fn a_forwarded_command_counts_as_contact_with_a_follower() {
+    for (forwards, role) in [(true, Role::Leader), (false, Role::Follower)] {
+        let mut replica = leading();
+        for now in (325..700).step_by(25) {
+            if forwards {
+                let command = Command { session: None, data: Bytes::new() };
+                let forward = Message::Forward { request: RequestId(now), command };
+                happens(&mut replica, at(now), received("n2", forward));
+            }
+            happens(&mut replica, at(now), Event::Tick);
+        }
+        assert_eq!(replica.consensus().role(), role);
+        assert_eq!(replica.consensus().commit_index(), LogIndex::ZERO, "it acknowledges no entry");
+    }
+}
+
+#[test]
 fn a_partly_received_message_counts_as_contact_only_if_it_is_from_the_leader() {
     for (sender, role) in [("n2", Role::Follower), ("n3", Role::PreCandidate)] {
         let mut replica = connected_follower();
