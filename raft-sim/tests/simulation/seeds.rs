@@ -1,7 +1,7 @@
 //! Runs seeds that must pass: the first ones, and all that have ever failed. `./prove` runs them with the
 //! proofs.
 
-use raft_sim::{Fault, Options, RunStats, run, run_forcing};
+use raft_sim::{Coverage, Fault, Options, RunStats, run, run_forcing, run_with_coverage};
 
 fn passes(seed: u64, options: &Options) -> RunStats {
     let found = run(seed, options);
@@ -86,6 +86,21 @@ fn some_seed_evicts_entries_during_the_restore_after_a_start() {
     let options = Options { wants_story: true, ..Options::default() };
     let evicts = |seed| run(seed, &options).story.iter().any(|line| line.contains("evicts entries"));
     assert!((0..400).any(evicts));
+}
+
+#[test]
+#[cfg_attr(debug_assertions, ignore = "takes minutes unless optimised: --profile proof")]
+fn seeds_reach_overwritten_configurations_and_delayed_commands() {
+    let mut coverage = Coverage::default();
+    for seed in 0..100 {
+        assert_eq!(run_with_coverage(seed, &Options::default(), &[], &mut coverage).failure, None, "{seed}");
+    }
+    assert!(coverage.absence_runs >= 10 && coverage.long_fault_runs >= 10, "{coverage}");
+    assert!(coverage.overwritten_cores >= 10, "{coverage}");
+    // A server that wrongly suspends itself would excuse its core.
+    assert!(coverage.excused_cores * 20 < coverage.cores, "{coverage}");
+    assert!(coverage.resumed_commands >= 100, "{coverage}");
+    assert!(coverage.delayed_commands > coverage.resumed_commands, "some are rejected: {coverage}");
 }
 
 #[test]
