@@ -1,4 +1,5 @@
-//! Runs in which any disks are rolled back or wiped at any time, several at once.
+//! Runs in which any disks are rolled back or wiped at any time, several at once. Some wiped disks return
+//! later, like unmounted volumes.
 //!
 //! No protocol can keep all acknowledged writes then, so the checks of the other runs are off. These hold
 //! instead (`checks/fork_safety.rs`):

@@ -1,5 +1,8 @@
 //! Simulates objects (additional state machines). Servers get them, and later versions of them, when they
 //! start. Each replica works at its own speed, and may hang or fail. The store must stay available meanwhile.
+//!
+//! A failed object must heal without a restart while a voter is healthy. At the end, one object hangs on
+//! every server, and the other parts must still respond. `object_commands.rs` has the faults that follow.
 
 use std::ops::Range;
 use std::time::Duration;

@@ -1,6 +1,6 @@
 //! Runs in which some or all disks take up to a second for every sync. There are no other faults, and the
 //! servers have default settings. They must bootstrap, replace a lost leader, keep the next one under load,
-//! and end a TTL on time.
+//! and end a TTL on time. One slow disk of five must not lengthen the timeouts of the others.
 
 use std::time::Duration;
 

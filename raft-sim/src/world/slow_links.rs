@@ -1,4 +1,7 @@
 //! Limited bandwidth, and the measurements with which servers adapt their timeouts to the network.
+//!
+//! The tests below run without faults, with round trips of up to 400 ms or limited bandwidth. Load must cause
+//! no election or timeout there.
 
 use std::time::Duration;
 

@@ -1,5 +1,9 @@
 //! A further run, in which objects compare their state at each snapshot. Replicas become corrupt in a way
 //! that no result shows: first at random among all other faults, and then in patterns with a known verdict.
+//!
+//! Intact replicas must never be reported as different. A corrupt minority must heal, even if it leads.
+//! Without a majority, with different code, or without a server whose objects are all intact, no replica may
+//! halt.
 
 use raft_core::replica::Task;
 
