@@ -7,6 +7,7 @@
 The API is a table of facts that programs can rely on, read from rustdoc's JSON: paths, signatures, fields,
 implemented traits, and the complete members of whatever can be matched, constructed or implemented. Every
 released fact must hold. Types may move, or be renamed if an alias remains. New types must be extensible.
+The same run of rustdoc fails on any warning, such as a broken link.
 
 cargo-semver-checks takes longer to compile than this project. Unlike it, this check also rejects a signature
 that has only become more general: then edit its line. Bounds on `impl` blocks are not compared.
@@ -222,7 +223,7 @@ def document() -> list[Json]:
     rustdoc = target / "rustdoc-json"
     rustdoc.write_text(
         '#!/bin/sh\nRUSTC_BOOTSTRAP=1 exec rustdoc "$@"'
-        " -Zunstable-options --output-format=json --document-hidden-items --cap-lints=allow\n"
+        " -Zunstable-options --output-format=json --document-hidden-items --deny=warnings\n"
     )
     rustdoc.chmod(0o755)
     files = [target / f"doc/{crate.replace('-', '_')}.json" for crate in CRATES]
@@ -231,8 +232,10 @@ def document() -> list[Json]:
         (file.with_suffix("") / "index.html").unlink(missing_ok=True)
         file.unlink(missing_ok=True)
     command = ["cargo", "doc", "--quiet", "--locked", "--no-deps", "--lib", f"--target-dir={target}"]
-    command += ["--profile=quick", *(f"--package={crate}" for crate in CRATES)]
-    subprocess.run(command, cwd=ROOT, env={**os.environ, "RUSTDOC": str(rustdoc)}, check=True)
+    command += ["--keep-going", "--profile=quick", *(f"--package={crate}" for crate in CRATES)]
+    documented = subprocess.run(command, cwd=ROOT, env={**os.environ, "RUSTDOC": str(rustdoc)}, check=False)
+    if documented.returncode != 0:
+        raise SystemExit("cargo doc has failed: correct the errors above. Rustdoc's warnings count as errors.")
     return [json.loads(file.read_text()) for file in files]
 
 

@@ -40,7 +40,7 @@ pub enum Operation {
         /// What to add.
         by: i64,
     },
-    /// Runs a nested transaction: its position in [`Transaction::blocks`].
+    /// Runs a nested transaction: its position in [`Transaction::blocks`](super::Transaction::blocks).
     Transact(u32),
 }
 

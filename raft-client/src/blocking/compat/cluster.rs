@@ -73,7 +73,7 @@ impl Cluster for Client {
 }
 
 impl Client {
-    /// Superseded by [`BlockingStore::propose`](super::BlockingStore::propose).
+    /// Superseded by [`BlockingStore::propose`](crate::blocking::BlockingStore::propose).
     /// Proposes a command to the state machine that the cluster was founded with, and returns its result. The
     /// client's own retries apply the command only once.
     #[doc(hidden)]
@@ -81,21 +81,21 @@ impl Client {
         self.propose_on(None, command, call)
     }
 
-    /// Superseded by [`BlockingStore::propose`](super::BlockingStore::propose).
+    /// Superseded by [`BlockingStore::propose`](crate::blocking::BlockingStore::propose).
     /// As [`Client::propose`], to the object of this name. `None` stands for the default object.
     #[doc(hidden)]
     pub fn propose_on(&self, on: Option<&str>, command: Bytes, call: Call<'_>) -> Result<Bytes, Failure> {
         self.wait(call, async |client| client.propose_command(on, command).await)
     }
 
-    /// Superseded by [`BlockingStore::query`](super::BlockingStore::query).
+    /// Superseded by [`BlockingStore::query`](crate::blocking::BlockingStore::query).
     /// Queries the state machine that the cluster was founded with.
     #[doc(hidden)]
     pub fn query(&self, query: Bytes, call: Call<'_>) -> Result<Bytes, Failure> {
         self.query_on(None, query, call)
     }
 
-    /// Superseded by [`BlockingStore::query`](super::BlockingStore::query).
+    /// Superseded by [`BlockingStore::query`](crate::blocking::BlockingStore::query).
     /// As [`Client::query`], but queries the object of this name. `None` stands for the default object.
     #[doc(hidden)]
     pub fn query_on(&self, on: Option<&str>, query: Bytes, call: Call<'_>) -> Result<Bytes, Failure> {
