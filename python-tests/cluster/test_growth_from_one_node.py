@@ -1,11 +1,13 @@
-"""A single node is restarted with a peer list.
+"""A single node is joined by another, or restarted with a peer list.
 
 The simulator has the variations (`raft-sim/src/world/sole_voters.rs`).
 """
 
 import pytest
-from raft_harness import MakeCluster, eventually
+from raft_harness import MakeCluster, Process, eventually, server_binary
+from raft_harness.cli import run_client
 from raft_harness.cluster import Cluster, if_reachable
+from raft_harness.ports import free_ports
 from raft_harness.python_binding import run
 from raft_harness.tls import TlsCluster
 
@@ -65,6 +67,36 @@ def test_a_member_on_the_directory_of_a_single_node_acknowledges_nothing(make_cl
     first.wipe()
     real.rename(first.data)
     assert cluster.start().assert_stores_equal() == {"real": 1}
+
+
+@pytest.mark.full
+def test_the_loss_of_a_joined_member_is_not_blamed_on_the_data_directory(tmp_path):
+    ports = dict(zip("ab", free_ports(2), strict=True))
+    address = f"127.0.0.1:{ports['a']}"
+
+    def start(name, *options):
+        return Process([server_binary(), name, str(ports[name]), *options], tmp_path / name, tmp_path)
+
+    def explain_outage():
+        explanation = run_client(address, "why").out
+        return explanation if "a has no leader" in explanation else None
+
+    first = start("a", "--single")
+    second = start("b", "--join", address)
+    try:
+        eventually(lambda: run_client(address, "members", "list").out.count(" voter ") == 2, "both vote")
+        second.kill()
+        assert "data directory" not in eventually(explain_outage, "a has lost its quorum")
+
+        # A new process cannot tell this outage from a start on the wrong directory.
+        first.kill()
+        first = start("a", "--single")
+        eventually(
+            lambda: "belongs to a cluster with b" in run_client(address, "why").out, "it gives the hint"
+        )
+    finally:
+        first.kill()
+        second.kill()
 
 
 @pytest.mark.full
