@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use raft_node::config::{Storage, Tls, TlsMode, parse_peers};
+use raft_node::config::{Storage, Tls, TlsMode, documented_cluster, parse_peers};
 use raft_node::core::types::NodeId;
 use raft_node::settings::{Kind, SETTINGS, switch};
 use raft_node::{Config, NodeBuilder, ServerOptions};
 
-use super::layers::{SettingLayers, SettingsError};
+use super::layers::{SettingLayers, SettingSource, SettingsError};
 use crate::logging::{LogFormat, LogSettings, default_filter, parse_filter, parse_format};
 
 /// The settings of `raft-server <NODE_ID> <PORT>`.
@@ -29,6 +29,9 @@ impl SettingLayers {
     pub(crate) fn node(&self, node_id: NodeId, port: u16) -> Result<NodeSettings, SettingsError> {
         let mut builder = NodeBuilder::new(Config::new(node_id, port));
         for setting in SETTINGS {
+            if setting.name == "single" {
+                self.check_single(builder.config())?;
+            }
             if let Kind::Path(set) = setting.kind {
                 if let Some(path) = self.read_path(setting.name)? {
                     set(builder.config_mut(), path);
@@ -47,6 +50,23 @@ impl SettingLayers {
         self.check_tls(&builder.config().tls, builder.options())?;
         let drain_delay = self.read("drain-delay", raft_node::text::duration)?.unwrap_or_default();
         Ok(NodeSettings { builder, log: self.log()?, drain_delay })
+    }
+
+    /// Refuses `single` beside `peers` or `join` from the file or the environment, and names that source,
+    /// which the command line does not show. The setting itself refuses the flags.
+    fn check_single(&self, config: &Config) -> Result<(), SettingsError> {
+        let is_single = self.read("single", switch)?.unwrap_or(false);
+        if !is_single || config.peers == documented_cluster() {
+            return Ok(());
+        }
+        let other = if config.join.is_empty() { "peers" } else { "join" };
+        let source = match self.effective_value(other) {
+            Some((SettingSource::File, _)) => self.path.display().to_string(),
+            Some((SettingSource::Environment, _)) => self.origin(other),
+            Some((SettingSource::Flag, _)) | None => return Ok(()),
+        };
+        let single = self.origin("single");
+        Err(format!("{single}: contradicts the setting {other} in {source}: give one of them"))
     }
 
     /// Refuses settings that would have no effect.
