@@ -59,6 +59,7 @@ nav:
       - guides/sessions-and-rate-limits.md
       - guides/celery.md
       - guides/containers.md
+      - guides/sharding.md
       - guides/inspection.md
       - guides/dashboard.md
       - guides/playground.md
