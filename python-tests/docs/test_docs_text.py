@@ -9,6 +9,7 @@ from raft_harness.c_toolchain import require_tools
 from raft_harness.cli import run
 from raft_harness.doc_runner import PAGES, blocks
 from raft_harness.process import REPOSITORY
+from raft_harness.releases import PREVIOUS_RELEASE, PREVIOUS_VERSION
 
 CHANGELOG = REPOSITORY / "CHANGELOG.md"
 # Pages of earlier releases that have moved.
@@ -91,6 +92,13 @@ def test_the_contents_link_to_every_page() -> None:
     docs = REPOSITORY / "docs"
     contents = (docs / "contents.md").read_text()
     assert not [page for page in PAGES if f"]({page.relative_to(docs)})" not in contents]
+
+
+def test_the_changelog_names_the_commit_of_each_earlier_release() -> None:
+    # The newest section cannot name the commit that contains it.
+    _newest, *earlier = re.findall(r"^## (\S+).*\n\n(?:Commit `(\w+)`)?", CHANGELOG.read_text(), re.MULTILINE)
+    assert not [version for version, commit in earlier if not commit]
+    assert (PREVIOUS_VERSION, PREVIOUS_RELEASE) in earlier
 
 
 def test_the_changelog_says_where_each_page_went() -> None:
