@@ -235,7 +235,9 @@ def document() -> list[Json]:
     command += ["--keep-going", "--profile=quick", *(f"--package={crate}" for crate in CRATES)]
     documented = subprocess.run(command, cwd=ROOT, env={**os.environ, "RUSTDOC": str(rustdoc)}, check=False)
     if documented.returncode != 0:
-        raise SystemExit("cargo doc has failed: correct the errors above. Rustdoc's warnings count as errors.")
+        raise SystemExit(
+            "cargo doc has failed: correct the errors above. Rustdoc's warnings count as errors."
+        )
     return [json.loads(file.read_text()) for file in files]
 
 
