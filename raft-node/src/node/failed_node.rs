@@ -3,17 +3,12 @@
 use std::any::Any;
 
 use raft_core::replica::{Refused, Replica, Reply};
-use raft_core::types::{EntryId, LogIndex};
 use tokio::sync::mpsc;
 
+use super::log_reading::{beginning, entries};
 use super::{Input, Node, NodeReply, RequestError};
 use crate::disk::Disk;
 use crate::disk::recorder::Recorder;
-use crate::node::inbox::LogPart;
-
-/// The maximum entries, and approximate bytes, per batch for the reader of a recording.
-const MAX_ENTRIES: usize = 4096;
-const MAX_ENTRY_BYTES: usize = 1 << 20;
 
 /// A node whose replica has panicked. It responds to all requests with the failure, and still provides its
 /// log to the reader of a recording.
@@ -57,28 +52,4 @@ impl FailedNode {
             _ => {}
         }
     }
-}
-
-/// Returns the entry before the log's first, and the oldest snapshot that the log continues.
-pub(super) fn beginning(replica: &Replica) -> (EntryId, Option<EntryId>) {
-    (replica.consensus().log().base(), replica.consensus().oldest_snapshot())
-}
-
-/// Returns the next entries of a range of the log, few enough to clone them quickly, or where they are.
-pub(super) fn entries(replica: &Replica, first: LogIndex, last: LogIndex) -> LogPart {
-    let log = replica.consensus().log();
-    if let Some(stored) = replica.stored_entries(first) {
-        let indexes = (first.0..=last.min(log.cold()).0).take(MAX_ENTRIES);
-        return LogPart::Stored(stored, indexes.map_while(|index| log.term_at(LogIndex(index))).collect());
-    }
-    let mut bytes = 0;
-    let mut few = Vec::new();
-    for entry in log.range(first..=last.min(log.last_index())).take(MAX_ENTRIES) {
-        if bytes >= MAX_ENTRY_BYTES {
-            break;
-        }
-        bytes += entry.cost();
-        few.push(entry.clone());
-    }
-    LogPart::Here(few)
 }

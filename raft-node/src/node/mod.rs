@@ -21,6 +21,7 @@ mod limiter;
 mod listen_address;
 mod listeners;
 mod listing;
+mod log_reading;
 mod loop_latency;
 mod member_hosts;
 mod members;

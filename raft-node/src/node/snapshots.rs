@@ -6,10 +6,8 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use raft_core::consensus::Observation;
 use raft_core::disk::SnapshotFile;
-use raft_core::entry::Entry;
-use raft_core::log::read_entries;
 use raft_core::replica::{SnapshotProgress, TaskRefused};
-use raft_core::types::{EntryId, LogIndex};
+use raft_core::types::LogIndex;
 use raft_fork::File;
 use raft_platform::fs::FileExt as _;
 use tokio::sync::watch;
@@ -18,9 +16,8 @@ use super::availability::Unavailable;
 use super::timeouts::within;
 use super::{Consistency, Input, Node};
 use crate::api::error::RequestError;
+use crate::disk::MemoryFiles;
 use crate::disk::offline::verify_snapshot;
-use crate::disk::{MemoryFiles, ReadOnlyDir};
-use crate::node::inbox::LogPart;
 use crate::settings::config::Storage;
 use crate::system::threads::unblocked;
 
@@ -220,52 +217,13 @@ impl Node {
         }
     }
 
-    fn open_snapshot(&self, index: LogIndex) -> Option<SnapshotSource> {
+    pub(super) fn open_snapshot(&self, index: LogIndex) -> Option<SnapshotSource> {
         let name = SnapshotFile::Whole(index).file_name();
         match &self.config().storage {
             Storage::Directory(directory) => File::open(directory.join(name)).ok().map(SnapshotSource::File),
             Storage::Ephemeral => {
                 let file = self.shared.snapshots.in_memory.lock().get(&name).cloned();
                 file.map(|file| SnapshotSource::Memory(file.into()))
-            }
-        }
-    }
-
-    /// Returns at least one entry of the log from `first` to `last`, and maybe not all.
-    pub(crate) async fn entries(&self, first: LogIndex, last: LogIndex) -> Result<Vec<Entry>, RequestError> {
-        let part = self.request_report(|respond| Input::Entries { first, last, respond }).await;
-        let entries = match (part, &self.config().storage) {
-            (Some(LogPart::Stored(stored, terms)), Storage::Directory(directory)) => {
-                let directory = ReadOnlyDir::new(directory);
-                let read = move || read_entries(&directory, &stored, READ_BYTES).map_err(io::Error::other);
-                let failed = |error: io::Error| RequestError::Failed { reason: error.to_string() };
-                let read = unblocked(read).await.map_err(failed)?;
-                // What follows may have been replaced.
-                let ours = read.into_iter().zip(terms).take_while(|(entry, term)| entry.term == *term);
-                ours.map(|(entry, _)| entry).collect()
-            }
-            (Some(LogPart::Here(entries)), _) => entries,
-            _ => Vec::new(),
-        };
-        if entries.is_empty() { Err(self.gone()) } else { Ok(entries) }
-    }
-
-    /// Returns the entry before the log's first, and the file of the oldest snapshot that the log continues.
-    pub(crate) async fn beginning(&self) -> Result<(EntryId, Option<SnapshotSource>), RequestError> {
-        let mut tried = None;
-        loop {
-            let found = self.request_report(Input::Beginning).await;
-            let (base, oldest) = found.ok_or_else(|| self.gone())?;
-            let Some(oldest) = oldest else { return Ok((base, None)) };
-            if let Some(source) = self.open_snapshot(oldest.index) {
-                return Ok((base, Some(source)));
-            }
-            // If the file was just deleted, a newer snapshot has replaced it.
-            let last_tried = tried.replace(oldest);
-            if last_tried == Some(oldest) {
-                let file = SnapshotFile::Whole(oldest.index).file_name();
-                let reason = format!("cannot open {file}, with which the log begins: take two snapshots");
-                return Err(RequestError::Failed { reason });
             }
         }
     }
