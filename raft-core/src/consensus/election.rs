@@ -52,7 +52,7 @@ impl Consensus {
         if self.disk.is_hung() {
             return;
         }
-        self.admit_if_witnessed();
+        self.admit_if_recorded();
         if self.awaits_handshakes() {
             return;
         }

@@ -89,7 +89,7 @@ impl MetricsSampler {
 
     /// Follows the log of a leader.
     #[inline]
-    pub(super) fn leads(&mut self, now_us: u64, last: LogIndex, committed: LogIndex) {
+    pub(super) fn track_leader(&mut self, now_us: u64, last: LogIndex, committed: LogIndex) {
         if let Some((_, since_us)) = self.timed.take_if(|(index, _)| *index <= committed) {
             self.commits.add(now_us.saturating_sub(since_us));
         }

@@ -171,7 +171,7 @@ impl EventHistory {
         }
         if consensus.leads() {
             self.led_to = (consensus.log().last_index(), consensus.commit_index());
-            self.meter.leads(now_us, self.led_to.0, self.led_to.1);
+            self.meter.track_leader(now_us, self.led_to.0, self.led_to.1);
             if has_sent && self.beats.add(Heartbeat { at_us: now_us, timer_us: None }) {
                 self.follow_results(consensus);
             }

@@ -34,7 +34,7 @@ impl Replica {
         let Some(leadership) = self.consensus.leadership() else { return };
         // First dispatch the entries that may have done the same.
         let term = self.consensus.term();
-        let appended = self.naming.appended;
+        let appended = self.registration.appended;
         if self.handed_out < leadership.term_start
             || (appended.term == term && self.handed_out < appended.index)
         {
@@ -47,7 +47,7 @@ impl Replica {
         let excess = self.machine.run_independently().then(|| self.sessions.excess()).flatten();
         commands.extend(excess.map(parts::forget));
         for command in commands {
-            self.naming.appended = EntryId { index: self.append_own(command), term };
+            self.registration.appended = EntryId { index: self.append_own(command), term };
         }
         // Earlier entries, and the initial state, depend on the user's code. No replica should need them.
         self.compact_log_before(self.machine.statements_since);
@@ -138,7 +138,7 @@ impl Replica {
     pub(super) fn common_version(&self, object_queue: &ObjectQueue) -> (u32, bool) {
         let others = self.consensus.configuration().members().filter(|(id, _)| **id != self.consensus.id);
         others.fold((object_queue.latest, true), |(least, is_known), (id, _)| {
-            let Some(objects) = self.naming.peers.get(id) else { return (least, false) };
+            let Some(objects) = self.registration.peers.get(id) else { return (least, false) };
             let own = objects.iter().find(|(name, _)| name == object_queue.address.name());
             (least.min(own.map_or(0, |(_, version)| *version)), is_known)
         })

@@ -144,7 +144,7 @@ struct Shared {
     /// The queue of queries for the leader, once the node runs.
     leader_queries: OnceLock<mpsc::Sender<leader_queries::LeaderQuery>>,
     /// `None` if the node does not record.
-    archive: Option<Arc<RecordingStore>>,
+    recording_store: Option<Arc<RecordingStore>>,
     snapshots: snapshots::SnapshotState,
     /// The latency of the event loop.
     loop_latency: LoopLatency,
@@ -493,8 +493,8 @@ impl Node {
     }
 
     /// Returns the flight recorder's files, or `None` if the node does not record.
-    pub(crate) fn archive(&self) -> Option<&Arc<RecordingStore>> {
-        self.shared.archive.as_ref()
+    pub(crate) fn recording_store(&self) -> Option<&Arc<RecordingStore>> {
+        self.shared.recording_store.as_ref()
     }
 
     /// Reports that the recording of a failed node is saved, or that there is none to save.

@@ -152,7 +152,7 @@ fn start_here(
     let metrics = Arc::new(NodeMetrics::new(config.log_slow));
     let (disk, in_memory) = storage::disk_of(dir, &metrics, report)?;
     // Open the recorder last: the data directory is locked by then, and known to contain a log.
-    let (recorder, archive) = recorder::open(&config);
+    let (recorder, recording_store) = recorder::open(&config);
     let (lifecycle, lifecycle_receiver) = watch::channel(Lifecycle::Running);
     let (end, ended) = watch::channel(());
     let shared = Shared {
@@ -178,7 +178,7 @@ fn start_here(
         is_draining: false.into(),
         ended,
         thread: Mutex::new(None),
-        archive,
+        recording_store,
         snapshots: SnapshotState { in_memory, progress: watch::Sender::new(replica.snapshots()) },
         loop_latency: LoopLatency::new(),
         metrics,

@@ -33,9 +33,9 @@ pub struct Recording {
 impl Recording {
     /// Starts to read everything recorded so far.
     pub(super) async fn begin(node: Node) -> Result<Recording, RecordingError> {
-        let archive = node.archive().cloned().ok_or(RecordingError::Off)?;
-        let permit = archive.readers.clone().try_acquire_owned().map_err(|_| RecordingError::Busy)?;
-        let pieces = blocking(move || archive.pieces()).await?;
+        let store = node.recording_store().cloned().ok_or(RecordingError::Off)?;
+        let permit = store.readers.clone().try_acquire_owned().map_err(|_| RecordingError::Busy)?;
+        let pieces = blocking(move || store.pieces()).await?;
         let (base, snapshot) = node.beginning().await?;
         // If the log continues a snapshot, a replay may skip old pieces. The piece it starts with is not
         // known here, so include the entries that the last piece needs.

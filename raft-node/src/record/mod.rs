@@ -86,7 +86,7 @@ impl Node {
 }
 
 fn check_records(node: &Node) -> Result<(), RecordingError> {
-    match (node.archive(), node.objects().is_empty()) {
+    match (node.recording_store(), node.objects().is_empty()) {
         _ if !features::RECORDER => Err(RecordingError::NoRecorder),
         (Some(_), _) => Ok(()),
         (None, false) => Err(RecordingError::OwnStateMachine),
@@ -102,7 +102,7 @@ async fn save(node: &Node, prefix: &str) -> Result<PathBuf, RecordingError> {
 
 /// Waits until the node fails, then saves its recording.
 pub(crate) async fn save_failure(node: Node) {
-    if node.stopped_or_failed().await.is_some() && node.archive().is_some() {
+    if node.stopped_or_failed().await.is_some() && node.recording_store().is_some() {
         match save(&node, FAILURE_RECORDING).await {
             Ok(file) => tracing::error!(
                 file = %file.display(),

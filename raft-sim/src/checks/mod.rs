@@ -244,7 +244,7 @@ impl Checks {
 
     /// Checks a server that has become leader. This runs after each event, because the server may lead only
     /// until the next one.
-    pub(crate) fn leads(&mut self, server: &ServerView<'_>) {
+    pub(crate) fn check_leader(&mut self, server: &ServerView<'_>) {
         if self.is_off {
             return;
         }
@@ -347,13 +347,13 @@ impl Checks {
     }
 
     /// Checks a complete snapshot file on a server's disk.
-    pub(crate) fn has_snapshot(&mut self, at: usize, index: LogIndex, file: &[u8]) {
+    pub(crate) fn check_snapshot(&mut self, at: usize, index: LogIndex, file: &[u8]) {
         if self.is_off {
             return;
         }
         let configuration = self.leader_completeness.configuration_at(index);
         let is = snapshots::ExpectedSnapshot { state_hash: self.state_hash.at(index), configuration };
-        self.snapshots.is_whole(at, &self.servers[at], file, index, &is);
+        self.snapshots.check_complete(at, &self.servers[at], file, index, &is);
     }
 
     /// Records that a snapshot file was removed from a server's disk.
@@ -361,7 +361,7 @@ impl Checks {
         if self.is_off {
             return;
         }
-        self.snapshots.is_gone(at, index);
+        self.snapshots.on_removed(at, index);
     }
 
     /// Returns the entry at this index if any server knows that it is committed.

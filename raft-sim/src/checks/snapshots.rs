@@ -51,7 +51,7 @@ impl SnapshotChecker {
     }
 
     /// Checks a complete file on a server's disk.
-    pub(crate) fn is_whole(
+    pub(crate) fn check_complete(
         &mut self,
         at: usize,
         id: &NodeId,
@@ -87,7 +87,7 @@ impl SnapshotChecker {
     }
 
     /// Records that a file was removed.
-    pub(crate) fn is_gone(&mut self, at: usize, index: LogIndex) {
+    pub(crate) fn on_removed(&mut self, at: usize, index: LogIndex) {
         self.on_disk[at].remove(&index);
     }
 

@@ -77,7 +77,7 @@ impl World {
                 let Some(index) = whole(name) else { return };
                 let files = self.nodes[at].disk.seen();
                 self.counts.snapshots += 1;
-                self.checks.has_snapshot(at, index, files.get(name).map_or(&[], Vec::as_slice));
+                self.checks.check_snapshot(at, index, files.get(name).map_or(&[], Vec::as_slice));
             }
             BackgroundOp::Remove { file } => {
                 let Some(index) = whole(file) else { return };

@@ -98,7 +98,7 @@ impl Consensus {
 
     /// Admits this server if enough first members of a new cluster have recorded it, or if it is the only
     /// one.
-    pub(in super::super) fn admit_if_witnessed(&mut self) {
+    pub(in super::super) fn admit_if_recorded(&mut self) {
         let needed = self.configuration().witnesses();
         let has_waited = needed > 0 || self.now >= self.admission.alone_until;
         if let AdmissionState::Waiting { witnesses } = &self.admission.standing

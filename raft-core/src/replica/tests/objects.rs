@@ -13,7 +13,7 @@ use alloc::string::ToString;
 use bytes::Bytes;
 use proptest::prelude::*;
 
-use self::server::{Server, address, braked, command, object, quick, set, with};
+use self::server::{Server, address, command, object, pausable, quick, set, with};
 use super::*;
 use crate::access::{self, Caller, Change};
 use crate::entry::Sequence;
@@ -39,9 +39,9 @@ fn restored(parts: CompositeMachine, file: &[u8]) -> (Replica, Result<(), String
 
 #[test]
 fn an_object_that_hangs_delays_only_its_own_requests() {
-    let (parts, brake) = braked(&["hits", "users"]);
+    let (parts, pause) = pausable(&["hits", "users"]);
     let mut server = Server::leading(parts);
-    brake.set(true);
+    pause.set(true);
     let command = server.propose_in("c", Sequence::Only, hit("one"));
     let repetition = server.propose_in("c", Sequence::Only, hit("one"));
     let read = server.query(address("hits").query(b""));
@@ -56,7 +56,7 @@ fn an_object_that_hangs_delays_only_its_own_requests() {
     assert!(server.replica.handed_out().0 > server.replica.last_applied().0 + 400);
     assert!(!server.replica.has_checkpoint());
 
-    brake.set(false);
+    pause.set(false);
     server.happens(Event::Tick);
     assert_eq!(
         [command, read, caught_up].map(|token| server.answer(token).unwrap()),
@@ -72,8 +72,8 @@ fn a_lease_ends_while_an_object_hangs_since_the_last_term() {
     let mut old = Server::leading(quick(&["hits"]));
     old.propose(hit("one"));
     old.propose(kv::Command::Grant { lease: None, ttl_ms: 1000 }.encode());
-    let (parts, brake) = braked(&["hits"]);
-    brake.set(true);
+    let (parts, pause) = pausable(&["hits"]);
+    pause.set(true);
     let mut new = old.follower(|stored| Server::start(&["n1"], stored, parts, Level::LATEST).replica);
     for millis in [0, 300, 1400] {
         new.now = at(millis);
@@ -95,10 +95,10 @@ fn an_object_has_timers_of_its_own() {
 
 #[test]
 fn the_store_waits_at_its_greatest_lead_and_the_object_gets_no_more_work_before() {
-    let (parts, brake) = braked(&["hits"]);
+    let (parts, pause) = pausable(&["hits"]);
     let mut server = Server::leading(parts);
     server.replica.limit_lead(10_000);
-    brake.set(true);
+    pause.set(true);
     server.propose(hit("one"));
     let mut writes: Vec<Token> = (0..30).map(|_| server.propose(set("k"))).collect();
     assert!(writes.iter().all(|token| server.reply(*token).is_some()) && !server.replica.is_held_back());
@@ -106,16 +106,16 @@ fn the_store_waits_at_its_greatest_lead_and_the_object_gets_no_more_work_before(
     assert_eq!(server.reply(more), Some(&Reply::Refused(Refused::Overloaded)));
     writes.extend((0..30).map(|_| server.propose(set("k"))));
     assert!(server.reply(writes[59]).is_none() && server.replica.is_held_back());
-    brake.set(false);
+    pause.set(false);
     server.happens(Event::Tick);
     assert!(writes.iter().all(|token| server.answer(*token).is_some()) && !server.replica.is_held_back());
 }
 
 #[test]
 fn requests_for_a_hung_object_leave_capacity_for_the_store() {
-    let (parts, brake) = braked(&["hits"]);
+    let (parts, pause) = pausable(&["hits"]);
     let mut server = Server::leading(parts);
-    brake.set(true);
+    pause.set(true);
     for _ in 0..PendingRequests::MAX {
         let command = Command { session: None, data: hit("") };
         server.request(|token, deadline| Event::Propose { token, deadline, command });
@@ -132,15 +132,15 @@ fn requests_for_a_hung_object_leave_capacity_for_the_store() {
 
 #[test]
 fn tokens_decide_at_the_place_in_the_log_and_not_when_the_object_gets_there() {
-    let (parts, brake) = braked(&["hits"]);
+    let (parts, pause) = pausable(&["hits"]);
     let mut server = Server::leading(parts);
-    brake.set(true);
+    pause.set(true);
     let before = [server.propose(hit("one")), server.propose(hit("two"))];
     server.propose(Change::Require(true).encode());
     let after = server.propose_in("c", Sequence::Only, hit("three"));
     assert!(access::is_refusal(server.answer(after).unwrap()), "it needs no answer of the object");
     let again = server.propose_in("c", Sequence::Only, Caller::Member.call(&hit("three")));
-    brake.set(false);
+    pause.set(false);
     server.happens(Event::Tick);
     let results = [before[0], before[1], again].map(|token| server.answer(token).unwrap());
     assert_eq!(results, [&b"one"[..], b"two", b"three"]);
@@ -151,13 +151,13 @@ fn tokens_decide_at_the_place_in_the_log_and_not_when_the_object_gets_there() {
 #[test]
 fn a_result_that_looks_like_a_refusal_does_not_depend_on_the_pace() {
     for level in [Level::TRANSACTIONS, Level::LATEST] {
-        let (parts, brake) = braked(&["bank"]);
+        let (parts, pause) = pausable(&["bank"]);
         let mut server = Server::leading_at(level, parts);
-        brake.set(true);
+        pause.set(true);
         for _ in 0..2 {
             server.propose_in("c", Sequence::Only, address("bank").command(access::REFUSED));
         }
-        brake.set(false);
+        pause.set(false);
         server.happens(Event::Tick);
         assert_eq!(server.state(), server.in_strict_order(quick(&["bank"])).state());
     }
@@ -298,11 +298,11 @@ fn one_object_without_snapshots_prevents_them() {
 
 #[test]
 fn sessions_evict_results_at_the_index_that_the_leader_chose() {
-    let (parts, brake) = braked(&["hits"]);
+    let (parts, pause) = pausable(&["hits"]);
     let mut server = Server::leading(parts);
     server.replica.limit_answers(1000);
     let long = hit(&"x".repeat(300));
-    brake.set(true);
+    pause.set(true);
     let first = server.propose_in("first", Sequence::Only, long.clone());
     for number in 0..20 {
         server.propose_in(&format!("c{number}"), Sequence::Only, set("k"));
@@ -311,7 +311,7 @@ fn sessions_evict_results_at_the_index_that_the_leader_chose() {
     let forgotten =
         |reply| matches!(reply, &Reply::Done(Outcome { result: CommandResult::SequenceReused, .. }));
     assert!(forgotten(server.reply(again).unwrap()));
-    brake.set(false);
+    pause.set(false);
     server.happens(Event::Tick);
     assert_eq!(server.answer(first).unwrap().len(), 300);
     assert_eq!(server.replica.sessions.excess(), None);
@@ -329,7 +329,7 @@ proptest! {
         mark in 0..140_usize,
     ) {
         let names = ["bank", "hits"];
-        let (parts, brake) = braked(&names);
+        let (parts, pause) = pausable(&names);
         let mut server = Server::leading_at(level, parts);
         server.replica.limit_answers(600);
         for (at, (kind, client, number, length)) in steps.into_iter().enumerate() {
@@ -346,10 +346,10 @@ proptest! {
                 0..3 => _ = server.propose_in(&format!("only {client} {number}"), Sequence::Only, data),
                 3..6 => _ = server.propose_in(&format!("{client}"), sequence, data),
                 6 => _ = server.propose_in(&format!("{client}"), Sequence::Open, Bytes::new()),
-                _ => brake.set(length > 50),
+                _ => pause.set(length > 50),
             }
         }
-        brake.set(false);
+        pause.set(false);
         server.happens(Event::Tick);
         let start = |stored| Server::start(&["n1"], stored, quick(&names), level).replica;
         let mut strict = server.follower(start);

@@ -35,7 +35,7 @@ pub(crate) struct RecordingStore {
 /// The running thread. Dropping it writes the rest of the buffer and ends the thread.
 #[derive(Debug)]
 pub(super) struct WriterThread {
-    archive: Arc<RecordingStore>,
+    store: Arc<RecordingStore>,
     thread: Option<JoinHandle<()>>,
 }
 
@@ -46,9 +46,9 @@ impl RecordingStore {
     /// When the operating system cannot start a thread.
     pub(super) fn start(ring: PieceRing) -> io::Result<(Arc<RecordingStore>, WriterThread)> {
         let readers = Arc::new(Semaphore::new(MAX_READERS));
-        let archive =
+        let store =
             Arc::new(RecordingStore { buffer: EventBuffer::default(), ring: Mutex::new(ring), readers });
-        let theirs = archive.clone();
+        let theirs = store.clone();
         let work = move || {
             let mut batch = EventBatch::default();
             while theirs.buffer.wait(FLUSH_INTERVAL) {
@@ -56,7 +56,7 @@ impl RecordingStore {
             }
         };
         let thread = threads::spawn_inside("raft-record", work)?;
-        Ok((archive.clone(), WriterThread { archive, thread: Some(thread) }))
+        Ok((store.clone(), WriterThread { store, thread: Some(thread) }))
     }
 
     /// Writes the buffered events. The caller must hold the lock of the ring.
@@ -89,7 +89,7 @@ impl RecordingStore {
 
 impl Drop for WriterThread {
     fn drop(&mut self) {
-        self.archive.buffer.close();
+        self.store.buffer.close();
         if let Some(thread) = self.thread.take() {
             let _ = thread.join();
         }

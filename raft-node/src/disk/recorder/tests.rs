@@ -162,19 +162,18 @@ fn until(what: &str, condition: impl Fn() -> bool) {
 #[test]
 fn the_thread_flushes_periodically_and_at_shutdown() {
     let directory = tempfile::tempdir().unwrap();
-    let (archive, writer) =
-        RecordingStore::start(PieceRing::in_directory(directory.path()).unwrap()).unwrap();
-    archive.buffer.start(start(0), b"a");
-    archive.buffer.wake_writer();
+    let (store, writer) = RecordingStore::start(PieceRing::in_directory(directory.path()).unwrap()).unwrap();
+    store.buffer.start(start(0), b"a");
+    store.buffer.wake_writer();
     until("the beginning is written", || on_disk(directory.path(), RecordingSelector::Current) == "a");
-    assert!(archive.buffer.append(b"b"));
-    archive.buffer.wake_writer();
+    assert!(store.buffer.append(b"b"));
+    store.buffer.wake_writer();
     until("it goes on", || on_disk(directory.path(), RecordingSelector::Current) == "ab");
     // Readers get events of an unfinished turn, for which the thread was not woken.
-    assert!(archive.buffer.append(b"c"));
-    let read: Vec<(u64, Vec<u8>)> = archive.pieces().unwrap().into_iter().map(content).collect();
+    assert!(store.buffer.append(b"c"));
+    let read: Vec<(u64, Vec<u8>)> = store.pieces().unwrap().into_iter().map(content).collect();
     assert_eq!(read, [(0, b"abc".to_vec())]);
-    assert!(archive.buffer.append(b"d"));
+    assert!(store.buffer.append(b"d"));
     drop(writer);
     assert_eq!(on_disk(directory.path(), RecordingSelector::Current), "abcd");
 }
@@ -182,19 +181,18 @@ fn the_thread_flushes_periodically_and_at_shutdown() {
 #[test]
 fn a_recording_continues_with_a_gap_after_a_failed_write() {
     let directory = tempfile::tempdir().unwrap();
-    let (archive, writer) =
-        RecordingStore::start(PieceRing::in_directory(directory.path()).unwrap()).unwrap();
+    let (store, writer) = RecordingStore::start(PieceRing::in_directory(directory.path()).unwrap()).unwrap();
     let recording = directory.path().join("recording");
     fs::remove_dir_all(&recording).unwrap();
     fs::write(&recording, "in the way").unwrap();
-    archive.buffer.start(start(0), b"a");
-    archive.buffer.wake_writer();
-    until("the write fails", || !archive.buffer.append(b"b"));
+    store.buffer.start(start(0), b"a");
+    store.buffer.wake_writer();
+    until("the write fails", || !store.buffer.append(b"b"));
     fs::remove_file(&recording).unwrap();
-    until("it may go on", || archive.buffer.can_resume());
-    assert!(!archive.buffer.append(b"c"), "a new piece comes first");
-    archive.buffer.start(PieceStart { base: LogIndex(7), after_gap: true }, b"d");
-    assert!(archive.buffer.append(b"e"));
+    until("it may go on", || store.buffer.can_resume());
+    assert!(!store.buffer.append(b"c"), "a new piece comes first");
+    store.buffer.start(PieceStart { base: LogIndex(7), after_gap: true }, b"d");
+    assert!(store.buffer.append(b"e"));
     drop(writer);
     assert_eq!(on_disk(directory.path(), RecordingSelector::Current), "de");
 }
@@ -287,47 +285,46 @@ impl Recorded {
     }
 }
 
-fn read(archive: &RecordingStore) -> Vec<(u64, Vec<u8>)> {
-    archive.pieces().unwrap().into_iter().map(content).collect()
+fn read(store: &RecordingStore) -> Vec<(u64, Vec<u8>)> {
+    store.pieces().unwrap().into_iter().map(content).collect()
 }
 
 #[test]
 fn a_recording_continues_with_a_gap_after_a_hung_disk() {
     let directory = tempfile::tempdir().unwrap();
-    let (archive, writer) =
-        RecordingStore::start(PieceRing::in_directory(directory.path()).unwrap()).unwrap();
-    let recorder = Recorder::new(NodeId::new("n1").unwrap(), 1 << 30, archive.clone(), writer);
+    let (store, writer) = RecordingStore::start(PieceRing::in_directory(directory.path()).unwrap()).unwrap();
+    let recorder = Recorder::new(NodeId::new("n1").unwrap(), 1 << 30, store.clone(), writer);
     let mut recorded = Recorded::new(recorder);
     recorded.turn(Some(1000));
-    assert_eq!(recorded.again(read(&archive)).from, Time::ZERO);
+    assert_eq!(recorded.again(read(&store)).from, Time::ZERO);
 
     // The lock keeps the thread from writing. The driver continues.
-    let hung = archive.ring.lock();
+    let hung = store.ring.lock();
     for _ in 0..20 {
         recorded.turn(Some(1 << 20));
     }
     drop(hung);
-    until("there is room again", || archive.buffer.can_resume());
+    until("there is room again", || store.buffer.can_resume());
     // Events within the gap are missing, but the checkpoint after it contains their effects.
     recorded.turn(None);
     recorded.turn(Some(10));
     recorded.turn(None);
-    let pieces = read(&archive);
+    let pieces = read(&store);
     assert_eq!(pieces.len(), 1, "what is before the gap is of no use any more");
     let summary = recorded.again(pieces);
     assert!(summary.from > Time::from_micros(5_000_000) && summary.turns == 2, "{summary:?}");
     let on_disk = read_pieces(directory.path(), RecordingSelector::Current).unwrap();
-    assert_eq!(on_disk, read(&archive).remove(0).1);
+    assert_eq!(on_disk, read(&store).remove(0).1);
 }
 
 #[test]
 fn a_piece_that_is_full_is_followed_by_another() {
-    let (archive, writer) = RecordingStore::start(PieceRing::in_memory()).unwrap();
-    let recorder = Recorder::new(NodeId::new("n1").unwrap(), 10_000, archive.clone(), writer);
+    let (store, writer) = RecordingStore::start(PieceRing::in_memory()).unwrap();
+    let recorder = Recorder::new(NodeId::new("n1").unwrap(), 10_000, store.clone(), writer);
     let mut recorded = Recorded::new(recorder);
     for turn in 1..40 {
         recorded.turn(Some(1000));
-        let pieces = read(&archive);
+        let pieces = read(&store);
         assert_eq!(pieces.len(), MAX_PIECES.min(1 + turn * 1000 / 10_000), "after {turn} turns");
         assert!(pieces.iter().all(|(_, bytes)| bytes.len() < 14_000));
         // A replay can start with any piece.
@@ -339,17 +336,17 @@ fn a_piece_that_is_full_is_followed_by_another() {
 
 /// A replica whose pieces end after one large write, and whose checkpoints may have 8 MiB.
 fn with_short_pieces() -> (Recorded, Arc<RecordingStore>) {
-    let (archive, writer) = RecordingStore::start(PieceRing::in_memory()).unwrap();
-    let recorder = Recorder::new(NodeId::new("n1").unwrap(), 10_000, archive.clone(), writer);
-    (Recorded::new(recorder), archive)
+    let (store, writer) = RecordingStore::start(PieceRing::in_memory()).unwrap();
+    let recorder = Recorder::new(NodeId::new("n1").unwrap(), 10_000, store.clone(), writer);
+    (Recorded::new(recorder), store)
 }
 
 /// Proposes a write in an iteration of its own. It stays pending until the next `turn`. Returns the length
 /// of the recording, which also empties the buffer.
-fn add_pending(recorded: &mut Recorded, archive: &RecordingStore, mib: usize) -> usize {
+fn add_pending(recorded: &mut Recorded, store: &RecordingStore, mib: usize) -> usize {
     recorded.propose(mib << 20);
     recorded.drain();
-    read(archive).iter().map(|(_, bytes)| bytes.len()).sum()
+    read(store).iter().map(|(_, bytes)| bytes.len()).sum()
 }
 
 /// Completes the pending writes, and waits until the recorder tries another checkpoint.
@@ -361,78 +358,78 @@ fn complete_pending(recorded: &mut Recorded) {
 
 #[test]
 fn a_piece_is_extended_while_the_next_checkpoint_is_too_long() {
-    let (mut recorded, archive) = with_short_pieces();
+    let (mut recorded, store) = with_short_pieces();
     // A checkpoint has each pending write twice.
-    add_pending(&mut recorded, &archive, 5);
-    assert!(add_pending(&mut recorded, &archive, 3) < 9 << 20, "no checkpoint was added");
+    add_pending(&mut recorded, &store, 5);
+    assert!(add_pending(&mut recorded, &store, 3) < 9 << 20, "no checkpoint was added");
     complete_pending(&mut recorded);
-    assert_eq!(recorded.again(read(&archive)).from, Time::ZERO, "there is no gap");
+    assert_eq!(recorded.again(read(&store)).from, Time::ZERO, "there is no gap");
 
     // The extension ends with a short checkpoint, and the next piece can be extended in turn.
     for _ in 0..2 {
-        add_pending(&mut recorded, &archive, 3);
+        add_pending(&mut recorded, &store, 3);
         complete_pending(&mut recorded);
     }
-    assert_eq!(read(&archive).len(), 2);
-    add_pending(&mut recorded, &archive, 5);
+    assert_eq!(read(&store).len(), 2);
+    add_pending(&mut recorded, &store, 5);
     complete_pending(&mut recorded);
-    assert_eq!(recorded.again(read(&archive)).from, Time::ZERO, "there is no gap");
+    assert_eq!(recorded.again(read(&store)).from, Time::ZERO, "there is no gap");
 }
 
 #[test]
 fn a_gap_follows_the_extension_until_a_checkpoint_is_short_enough() {
-    let (mut recorded, archive) = with_short_pieces();
-    add_pending(&mut recorded, &archive, 5);
-    add_pending(&mut recorded, &archive, 5);
-    let before_gap = add_pending(&mut recorded, &archive, 5);
+    let (mut recorded, store) = with_short_pieces();
+    add_pending(&mut recorded, &store, 5);
+    add_pending(&mut recorded, &store, 5);
+    let before_gap = add_pending(&mut recorded, &store, 5);
     assert!(before_gap < 16 << 20, "{before_gap}");
     std::thread::sleep(CHECKPOINT_RETRY_DELAY);
-    assert_eq!(add_pending(&mut recorded, &archive, 1), before_gap, "earlier events stay during the gap");
+    assert_eq!(add_pending(&mut recorded, &store, 1), before_gap, "earlier events stay during the gap");
 
     let gap_began = recorded.now;
     complete_pending(&mut recorded);
     recorded.turn(Some(10));
     recorded.turn(None);
-    assert!(recorded.again(read(&archive)).from > gap_began);
+    assert!(recorded.again(read(&store)).from > gap_began);
 }
 
 #[test]
 fn an_iteration_that_is_too_long_leaves_a_gap() {
-    let (mut recorded, archive) = with_short_pieces();
+    let (mut recorded, store) = with_short_pieces();
     (0..4).for_each(|_| recorded.propose(3 << 20));
-    assert!(add_pending(&mut recorded, &archive, 1) < 10_000, "no part of the iteration is recorded");
+    assert!(add_pending(&mut recorded, &store, 1) < 10_000, "no part of the iteration is recorded");
 
     let gap_began = recorded.now;
     complete_pending(&mut recorded);
     recorded.turn(Some(10));
     recorded.turn(None);
-    assert!(recorded.again(read(&archive)).from > gap_began);
+    assert!(recorded.again(read(&store)).from > gap_began);
 }
 
 #[test]
 fn the_first_checkpoint_may_have_any_length() {
     let mut recorded = Recorded::new(Recorder::default());
     recorded.propose(5 << 20);
-    let (archive, writer) = RecordingStore::start(PieceRing::in_memory()).unwrap();
-    recorded.recorder = Recorder::new(NodeId::new("n1").unwrap(), 10_000, archive.clone(), writer);
+    let (store, writer) = RecordingStore::start(PieceRing::in_memory()).unwrap();
+    recorded.recorder = Recorder::new(NodeId::new("n1").unwrap(), 10_000, store.clone(), writer);
     recorded.drain();
     let began = recorded.now;
     complete_pending(&mut recorded);
-    assert_eq!(recorded.again(read(&archive)).from, began);
+    assert_eq!(recorded.again(read(&store)).from, began);
 }
 
 #[test]
 fn an_idle_replica_gives_the_thread_nothing_to_write() {
-    let (archive, writer) = RecordingStore::start(PieceRing::in_memory()).unwrap();
-    let recorder = Recorder::new(NodeId::new("n1").unwrap(), 1 << 30, archive.clone(), writer);
+    let (store, writer) = RecordingStore::start(PieceRing::in_memory()).unwrap();
+    let recorder = Recorder::new(NodeId::new("n1").unwrap(), 1 << 30, store.clone(), writer);
     let mut recorded = Recorded::new(recorder);
     (0..5).for_each(|_| recorded.turn(None));
     // The lock keeps the thread from taking the batches.
-    let _ring = archive.ring.lock();
+    let _ring = store.ring.lock();
     let mut is_due_after = |turns, value_bytes| {
         (0..turns).for_each(|_| recorded.turn(value_bytes));
         let mut batch = EventBatch::default();
-        archive.buffer.take(&mut batch);
+        store.buffer.take(&mut batch);
         assert!(!batch.is_empty());
         batch.is_due()
     };
@@ -460,8 +457,8 @@ impl StateMachine for Hung {
 
 #[test]
 fn a_piece_stays_short_while_the_store_runs_ahead_of_an_object() {
-    let (archive, writer) = RecordingStore::start(PieceRing::in_memory()).unwrap();
-    let recorder = Recorder::new(NodeId::new("n1").unwrap(), 10_000, archive.clone(), writer);
+    let (store, writer) = RecordingStore::start(PieceRing::in_memory()).unwrap();
+    let recorder = Recorder::new(NodeId::new("n1").unwrap(), 10_000, store.clone(), writer);
     let address = Address::shared("hits").unwrap();
     let command = Command { session: None, data: address.command(b"") };
     let object = Object { address, version: 1, machine: Box::new(Hung) };
@@ -471,5 +468,5 @@ fn a_piece_stays_short_while_the_store_runs_ahead_of_an_object() {
     recorded.step(Event::Propose { token: Token(0), deadline: recorded.now, command });
     (0..40).for_each(|_| recorded.turn(Some(1000)));
     assert!(recorded.replica.handed_out().0 > recorded.replica.last_applied().0 + 30);
-    assert!(read(&archive).iter().all(|(_, bytes)| bytes.len() < 14_000));
+    assert!(read(&store).iter().all(|(_, bytes)| bytes.len() < 14_000));
 }

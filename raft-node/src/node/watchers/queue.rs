@@ -201,7 +201,7 @@ impl WatchQueue {
             self.bytes -= batch.bytes;
             self.batches.pop_front();
         }
-        self.has_given(revision);
+        self.record_taken(revision);
         Some(next)
     }
 
@@ -211,12 +211,12 @@ impl WatchQueue {
         let revision = self.batches.back()?.last;
         let taken = std::mem::take(&mut self.batches);
         self.bytes = 0;
-        self.has_given(revision);
+        self.record_taken(revision);
         Some(taken)
     }
 
     /// Records that the watcher has taken everything up to this revision.
-    fn has_given(&mut self, revision: LogIndex) {
+    fn record_taken(&mut self, revision: LogIndex) {
         self.taken = revision;
         if self.is_empty() {
             self.taken = self.taken.max(self.up_to);

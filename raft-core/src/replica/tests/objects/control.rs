@@ -6,10 +6,10 @@ use super::*;
 #[test]
 fn servers_agree_after_a_removal_however_far_the_object_was() {
     for (lead, writes) in [(MAX_LEAD_BYTES, 0), (MAX_LEAD_BYTES, 1100), (2000, 70)] {
-        let (parts, brake) = braked(&["hits", "users"]);
+        let (parts, pause) = pausable(&["hits", "users"]);
         let mut server = Server::leading(parts);
         server.replica.limit_lead(lead);
-        brake.set(true);
+        pause.set(true);
         let pending = server.propose_in("c", Sequence::Only, hit("one"));
         let (read, snapshot) = (server.query(address("hits").query(b"")), server.snapshot());
         let writes: Vec<Token> = (0..writes).map(|_| server.propose(set("k"))).collect();
@@ -57,16 +57,16 @@ fn only_a_shared_object_in_use_is_removed_and_only_at_level_6() {
     assert!(matches!(held.reply(token), Some(Reply::Refused(Refused::LevelTooLow(_)))));
 }
 
-fn with_records(brake: &PauseSwitch) -> CompositeMachine {
-    with([]).with_outcome_records(object("hits", 1, |object| object.brake = brake.clone()))
+fn with_records(pause: &PauseSwitch) -> CompositeMachine {
+    with([]).with_outcome_records(object("hits", 1, |object| object.pause = pause.clone()))
 }
 
 #[test]
 fn a_command_that_times_out_is_rejected_and_its_batch_is_prepared_again() {
     for (hung, returns_at_once) in (0..3).flat_map(|hung| [(hung, false), (hung, true)]) {
-        let brake = PauseSwitch::default();
-        let mut server = Server::leading(with_records(&brake));
-        brake.set(true);
+        let pause = PauseSwitch::default();
+        let mut server = Server::leading(with_records(&pause));
+        pause.set(true);
         let first = server.replica.handed_out().next();
         let tokens = [(); 3].map(|()| {
             let command = Command { session: None, data: hit("c") };
@@ -75,26 +75,26 @@ fn a_command_that_times_out_is_rejected_and_its_batch_is_prepared_again() {
         server.happens(Event::Tick);
         assert!(server.replica.time_out_command("hits", LogIndex(first.0 + hung), b"timeout"));
         for is_hung in [!returns_at_once, false] {
-            brake.set(is_hung);
+            pause.set(is_hung);
             server.happens(Event::Tick);
         }
         let rejected = tokens.map(|token| server.answer(token).unwrap() == b"timeout");
         assert_eq!(rejected, [0, 1, 2].map(|at| at == hung));
         let requests = server.query(address("hits").query(b""));
         assert_eq!(server.answer(requests).unwrap(), b"7", "3 are abandoned, 2 prepared and 2 committed");
-        assert_eq!(server.state(), server.in_strict_order(with_records(&brake)).state());
+        assert_eq!(server.state(), server.in_strict_order(with_records(&pause)).state());
     }
 }
 
 #[test]
 fn a_rejection_after_the_record_has_no_effect() {
-    let brake = PauseSwitch::default();
-    let mut server = Server::leading(with_records(&brake));
+    let pause = PauseSwitch::default();
+    let mut server = Server::leading(with_records(&pause));
     let index = server.replica.handed_out().next();
     server.propose(hit("one"));
     server.replica.time_out_command("hits", index, b"timeout");
     server.happens(Event::Tick);
-    let start = |stored| Server::start(&["n1"], stored, with_records(&brake), Level::LATEST).replica;
+    let start = |stored| Server::start(&["n1"], stored, with_records(&pause), Level::LATEST).replica;
     let mut follower = server.follower(start);
     follower.happens(Event::Tick);
     assert_eq!(follower.state(), server.state());
@@ -102,30 +102,30 @@ fn a_rejection_after_the_record_has_no_effect() {
 
 #[test]
 fn a_read_waits_only_for_commands_that_have_an_outcome() {
-    let brake = PauseSwitch::default();
-    let mut server = Server::leading(with_records(&brake));
+    let pause = PauseSwitch::default();
+    let mut server = Server::leading(with_records(&pause));
     server.propose(hit("decided"));
-    brake.set(true);
+    pause.set(true);
     let undecided = server.propose(hit("undecided"));
     let read = server.query(address("hits").query(b""));
     assert_eq!(server.answer(read), Some(&b"2"[..]), "the first command is prepared and committed");
     assert_eq!(server.reply(undecided), None);
 
-    let start = |stored| Server::start(&["n1"], stored, with_records(&brake), Level::LATEST).replica;
+    let start = |stored| Server::start(&["n1"], stored, with_records(&pause), Level::LATEST).replica;
     let mut restarted = server.follower(start);
     restarted.happens(Event::Tick);
     let has_replayed = |it: &Server| it.replica.has_object_replayed("hits", it.replica.handed_out());
     assert!(!has_replayed(&restarted), "the first command has an outcome, and is not applied");
-    brake.set(false);
+    pause.set(false);
     restarted.happens(Event::Tick);
     assert!(has_replayed(&restarted));
 }
 
 #[test]
 fn a_leader_gives_up_on_a_slow_batch_only_after_a_timeout_or_an_election() {
-    let brake = PauseSwitch::default();
-    let mut server = Server::leading(with_records(&brake));
-    brake.set(true);
+    let pause = PauseSwitch::default();
+    let mut server = Server::leading(with_records(&pause));
+    pause.set(true);
     let index = server.replica.handed_out().next();
     server.propose(hit("slow"));
     let discarded = |it: &Server, term| it.replica.machine.object_queues[0].discarded_batch(Term(term));

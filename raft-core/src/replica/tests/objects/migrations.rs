@@ -26,9 +26,9 @@ fn restarted(old: &Server, parts: CompositeMachine) -> Server {
 
 #[test]
 fn a_slow_migration_delays_only_its_object() {
-    let brake = PauseSwitch::default();
-    brake.set(true);
-    let mut server = Server::leading(with([object("hits", 2, |it| it.brake = brake.clone())]));
+    let pause = PauseSwitch::default();
+    pause.set(true);
+    let mut server = Server::leading(with([object("hits", 2, |it| it.pause = pause.clone())]));
     let (command, read) = (server.propose(hit("one")), server.query(address("hits").query(b"")));
     let writes: Vec<Token> = (0..100).map(|_| server.propose(set("k"))).collect();
     assert!(writes.iter().all(|token| server.answer(*token).is_some()));
@@ -36,7 +36,7 @@ fn a_slow_migration_delays_only_its_object() {
     assert_eq!(migration(&server), (MigrationState::Running, 0));
     assert_eq!(server.replica.last_applied().next(), server.replica.machine.object_queues[0].switched_at);
 
-    brake.set(false);
+    pause.set(false);
     server.happens(Event::Tick);
     assert_eq!(server.answer(read), Some(&b"2"[..]));
     assert_eq!(migration(&server), (MigrationState::Done, 0));
@@ -74,15 +74,15 @@ fn an_upgrade_runs_until_the_entry_with_its_version_is_applied() {
 
 #[test]
 fn each_leader_tries_an_upgrade_and_counts_the_interrupted_attempts() {
-    let brake = PauseSwitch::default();
-    let parts = || with([]).with_outcome_records(object("hits", 2, |it| it.brake = brake.clone()));
-    brake.set(true);
+    let pause = PauseSwitch::default();
+    let parts = || with([]).with_outcome_records(object("hits", 2, |it| it.pause = pause.clone()));
+    pause.set(true);
     let first = Server::leading(parts());
     assert_eq!(migration(&first), (MigrationState::Running, 0));
     let mut second = restarted(&first, parts());
     assert_eq!(migration(&second), (MigrationState::Running, 1));
     // The object echoes its requests, and a response to an upgrade is an error.
-    brake.set(false);
+    pause.set(false);
     second.happens(Event::Tick);
     assert_eq!(migration(&second), (MigrationState::Failed, 0));
     let failed: Vec<_> = second.replica.failed_upgrades().map(|(name, version, _)| (name, version)).collect();

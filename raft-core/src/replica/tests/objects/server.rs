@@ -34,9 +34,9 @@ impl PauseSwitch {
 /// `tick` once in each term.
 #[derive(Default)]
 pub(super) struct CountingObject {
-    pub(super) brake: PauseSwitch,
+    pub(super) pause: PauseSwitch,
     /// Keeps a restore on the object's thread from finishing.
-    pub(super) restore_brake: PauseSwitch,
+    pub(super) restore_pause: PauseSwitch,
     /// Makes the object fail until it has restored a snapshot.
     pub(super) failure: PauseSwitch,
     pub(super) takes_no_snapshots: bool,
@@ -74,7 +74,7 @@ impl StateMachine for CountingObject {
     }
 
     fn answers(&mut self) -> Option<Vec<Bytes>> {
-        let commands = self.submitted.take_if(|_| !self.brake.is_on())?;
+        let commands = self.submitted.take_if(|_| !self.pause.is_on())?;
         Some(self.count_in(commands))
     }
 
@@ -149,11 +149,11 @@ impl StateMachine for CountingObject {
     }
 
     fn poll_restore(&mut self) -> bool {
-        !self.restore_brake.is_on()
+        !self.restore_pause.is_on()
     }
 
     fn restored(&mut self) -> Result<(), RestoreError> {
-        assert!(!self.restore_brake.is_on(), "the replica would block");
+        assert!(!self.restore_pause.is_on(), "the replica would block");
         assert!(self.submitted.is_none(), "no batch is under way");
         if self.refuses_snapshots {
             return Err(RestoreError::new("as planned"));
@@ -184,10 +184,10 @@ pub(super) fn quick(names: &[&str]) -> CompositeMachine {
     with(names.iter().map(|name| object(name, 1, |_| {})))
 }
 
-/// As [`quick`], with a brake for the first object.
-pub(super) fn braked(names: &[&str]) -> (CompositeMachine, PauseSwitch) {
-    let brake = PauseSwitch::default();
-    (quick(&names[1..]).with(object(names[0], 1, |tally| tally.brake = brake.clone())), brake)
+/// As [`quick`], with a pause switch for the first object.
+pub(super) fn pausable(names: &[&str]) -> (CompositeMachine, PauseSwitch) {
+    let pause = PauseSwitch::default();
+    (quick(&names[1..]).with(object(names[0], 1, |tally| tally.pause = pause.clone())), pause)
 }
 
 pub(super) fn set(key: &str) -> Bytes {

@@ -15,7 +15,7 @@ const OBJECTS: [&str; 2] = ["hits", "users"];
 struct Follower {
     server: Server,
     failures: [PauseSwitch; 2],
-    restore_brake: PauseSwitch,
+    restore_pause: PauseSwitch,
     /// A follower with the same log whose objects work. It provides the snapshots.
     healthy: Server,
 }
@@ -37,16 +37,16 @@ fn take_snapshot(server: &mut Server) -> (EntryId, Bytes) {
 impl Follower {
     /// A follower whose object `hits` is halted.
     fn halted() -> Follower {
-        let (failures, restore_brake) = (<[PauseSwitch; 2]>::default(), PauseSwitch::default());
+        let (failures, restore_pause) = (<[PauseSwitch; 2]>::default(), PauseSwitch::default());
         let hits = object("hits", 1, |it| {
-            (it.failure, it.restore_brake) = (failures[0].clone(), restore_brake.clone());
+            (it.failure, it.restore_pause) = (failures[0].clone(), restore_pause.clone());
         });
         let users = object("users", 1, |it| it.failure = failures[1].clone());
         let mut server = following(with([hits, users]));
-        restore_brake.set(true);
+        restore_pause.set(true);
         failures[0].set(true);
         server.happens(Event::Tick);
-        Follower { server, failures, restore_brake, healthy: following(quick(&OBJECTS)) }
+        Follower { server, failures, restore_pause, healthy: following(quick(&OBJECTS)) }
     }
 
     /// A halted follower that has received a whole snapshot.
@@ -73,7 +73,7 @@ impl Follower {
     }
 
     fn finish_restore(&mut self) {
-        self.restore_brake.set(false);
+        self.restore_pause.set(false);
         self.server.happens(Event::Tick);
     }
 
@@ -179,9 +179,9 @@ fn a_second_failure_during_a_restore_needs_a_later_snapshot_for_both_objects() {
 fn a_starting_server_accepts_entries_and_sleeps_while_its_object_restores() {
     let mut healthy = following(quick(&OBJECTS));
     let (snapshot, file) = take_snapshot(&mut healthy);
-    let brake = PauseSwitch::default();
-    brake.set(true);
-    let parts = with(OBJECTS.map(|name| object(name, 1, |it| it.restore_brake = brake.clone())));
+    let pause = PauseSwitch::default();
+    pause.set(true);
+    let parts = with(OBJECTS.map(|name| object(name, 1, |it| it.restore_pause = pause.clone())));
     let mut stored = RecoveredState {
         log: EntryLog::after(snapshot, Vec::new()),
         snapshots: [snapshot].into(),
@@ -199,7 +199,7 @@ fn a_starting_server_accepts_entries_and_sleeps_while_its_object_restores() {
     assert_eq!(server.replica.consensus().log().durable(), snapshot.index.next());
     assert!(server.replica.is_restoring() && server.replica.deadline() > server.now);
 
-    brake.set(false);
+    pause.set(false);
     server.happens(Event::Tick);
     assert_eq!(server.state(), healthy.state());
 }
