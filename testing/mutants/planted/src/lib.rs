@@ -427,6 +427,7 @@ impl Bug {
         Bug::ChangeBeforeTermStart,
         Bug::RemovedHeard,
         Bug::RemovedStands,
+        Bug::UncommittedConfigurationWins,
         Bug::ConfigurationOutlivesTruncation,
         Bug::LaterMemberWitnesses,
         Bug::SecondClusterFounded,
