@@ -1,5 +1,6 @@
 """Links with a high latency or a low bandwidth."""
 
+import asyncio
 import re
 from functools import partial
 
@@ -11,6 +12,7 @@ from raft_harness.high_latency import (
     HighLatencyCluster,
     LowBandwidthCluster,
 )
+from raft_py import AsyncRaftClient
 
 pytestmark = pytest.mark.full
 
@@ -76,6 +78,26 @@ def test_a_value_that_takes_many_election_timeouts_to_arrive_causes_no_election(
     for node in leader, next(node for node in cluster if node is not leader):
         node.http.set_key("large", "x" * 3 * BYTES_PER_SECOND, timeout=60).ok()
     assert cluster.wait_for_leader().status()["term"] == term
+
+
+def test_a_burst_at_the_only_follower_causes_no_election(make_cluster):
+    """The follower's acknowledgements wait behind its forwarded writes for several election timeouts."""
+    timeouts = ["--election-timeout-min", "2000", "--election-timeout-max", "2100"]
+    cluster = make_cluster(kind=LowBandwidthCluster, arguments=[*timeouts, "--request-timeout", "60s"])
+    cluster.start(30)
+    leader = cluster.wait_for_leader()
+    follower, absent = cluster.others(leader)
+    absent.kill()
+    term = leader.status()["term"]
+    # Each value is too short to count as contact while it arrives.
+    value = "x" * (BYTES_PER_SECOND // 100)
+
+    async def write_burst():
+        async with AsyncRaftClient([f"{follower.host}:{follower.port}"], timeout=60) as client:
+            await asyncio.gather(*(client.set(f"k/{n}", value) for n in range(600)))
+
+    asyncio.run(write_burst())
+    assert (cluster.leader(), leader.status()["term"]) == (leader, term)
 
 
 def test_fixed_timeouts_that_are_too_short_are_named_and_the_suggested_ones_work(

@@ -1,8 +1,8 @@
-"""A leader whose disk is behind those of its followers rejects large writes, and our clients retry them."""
+"""A leader whose disk is behind those of its followers delays or rejects large writes."""
 
 import base64
-from concurrent.futures import ThreadPoolExecutor, wait
-from contextlib import ExitStack, closing
+from concurrent.futures import FIRST_COMPLETED, ThreadPoolExecutor, wait
+from contextlib import ExitStack, closing, contextmanager
 
 import pytest
 from raft_harness import LONG_REQUEST_TIMEOUT, TIMEOUT, eventually
@@ -10,6 +10,7 @@ from raft_harness.cli import run_client
 from raft_harness.disk_faults import FaultyDiskCluster
 from raft_harness.embedded_nodes import LIBRARY
 from raft_harness.etcd_api import GrpcConnection, b64, encode
+from raft_harness.http import Http
 from raft_harness.large_writes import LARGE_VALUE, put_large, start_with_lasting_leader
 from raft_harness.libraft import Library
 from raft_harness.ports import free_ports
@@ -17,7 +18,8 @@ from raft_py import RaftClient, RaftNode
 
 pytestmark = pytest.mark.full
 
-MAX_PENDING_BYTES = 64 << 20
+MAX_UNSYNCED_BYTES = 64 << 20
+MAX_DELAYED_BYTES = 16 << 20
 TOO_MANY_REQUESTS = (8, "etcdserver: too many requests")
 
 
@@ -27,19 +29,48 @@ def leader(make_cluster):
     return start_with_lasting_leader(cluster)
 
 
-def fill_pending_bytes(leader):
-    """Blocks the leader's disk, and writes until it has no space for another large value."""
+def put_on_own_connection(node):
+    with closing(Http(node.host, node.port)) as http:
+        return put_large(http)
+
+
+@contextmanager
+def far_behind(leader):
+    """Blocks the leader's disk, and writes until it can neither append nor delay another large value.
+
+    Afterwards, the disk continues, and the first delayed writes must succeed.
+    """
     leader.cluster.wait_stored()
     leader.set_disk_fault("hang")
-    for _ in range(MAX_PENDING_BYTES // len(LARGE_VALUE)):
+    for _ in range(MAX_UNSYNCED_BYTES // len(LARGE_VALUE)):
         put_large(leader.http).ok()
-    rejected = put_large(leader.http)
-    assert (rejected.status, rejected.code) == (429, "overloaded")
+    count = MAX_DELAYED_BYTES // len(LARGE_VALUE) + 1
+    with ThreadPoolExecutor(count) as pool:
+        try:
+            writes = [pool.submit(put_on_own_connection, leader) for _ in range(count)]
+            (rejected,), delayed = wait(writes, return_when=FIRST_COMPLETED)
+            assert (rejected.result().status, rejected.result().code) == (429, "overloaded")
+            yield
+        finally:
+            leader.clear_disk_fault()
+        statuses = [write.result().status for write in delayed]
+    # A write waits for at most four syncs, and each stores one or two of these values.
+    assert statuses.count(200) >= 4
+    assert set(statuses) <= {200, 429}
 
 
-def test_only_large_writes_are_rejected_until_the_disk_has_caught_up(leader):
-    follower = leader.cluster[2]
-    fill_pending_bytes(leader)
+@pytest.mark.parametrize("at", [1, 2], ids=["leader", "follower"])
+def test_a_loop_of_large_writes_succeeds_while_the_leaders_disk_is_slow(leader, at):
+    leader.cluster.wait_stored()
+    leader.set_disk_fault("hang")
+    fitting = MAX_UNSYNCED_BYTES // len(LARGE_VALUE)
+    for n in range(fitting + 8):
+        if n == fitting:
+            leader.set_disk_fault("slow 500")
+        put_large(leader.cluster[at].http).ok()
+
+
+def check_only_large_writes_are_rejected(leader, follower):
     for node in (leader, follower):
         assert put_large(node.http).code == "overloaded"
         with closing(GrpcConnection(node)) as grpc:
@@ -56,7 +87,11 @@ def test_only_large_writes_are_rejected_until_the_disk_has_caught_up(leader):
     learner = {"node_id": "learner", "address": f"127.0.0.1:{free_ports(1)[0]}", "learner": True}
     follower.http.post("/api/members", learner).ok()
 
-    leader.clear_disk_fault()
+
+def test_only_large_writes_are_rejected_until_the_disk_has_caught_up(leader):
+    follower = leader.cluster[2]
+    with far_behind(leader):
+        check_only_large_writes_are_rejected(leader, follower)
     eventually(lambda: put_large(follower.http).status == 200, "the leader accepts large writes again")
 
 
@@ -101,7 +136,7 @@ def test_clients_and_embedded_followers_retry_within_their_timeout(leader):
         c_client = open_c_client(raft, endpoints, stack)
         c_node = join_c_node(raft, endpoints, stack)
         eventually(lambda: list(leader.member_roles().values()) == ["voter"] * 5, "both nodes have joined")
-        fill_pending_bytes(leader)
+        stack.enter_context(far_behind(leader))
 
         writers = {
             "python-client": lambda key: client.set(key, LARGE_VALUE, timeout=TIMEOUT),
