@@ -2,13 +2,14 @@
 
 import re
 import signal
+import subprocess
 import time
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
 
 import pytest
-from raft_harness import LONG_REQUEST_TIMEOUT, Cluster, MakeCluster, Node, Unreachable, eventually
+from raft_harness import LONG_REQUEST_TIMEOUT, TIMEOUT, Cluster, MakeCluster, Node, Unreachable, eventually
 from raft_harness.cli import CommandResult, client_command, raft_server, run
 from raft_harness.disk_usage import bytes_in
 from raft_harness.large_writes import put_large, start_with_lasting_leader
@@ -247,6 +248,50 @@ def test_the_ring_is_bounded(make_cluster: MakeCluster, tmp_path: Path) -> None:
     assert float(summary(live)["recorded"].split()[0]) > 0.1, "not from the beginning"
     node.kill()
     assert ending(replay(node.data)) == ending(live)
+
+
+def take_snapshot(node: Node) -> None:
+    """Returns once the node has begun the file of its recording that follows the snapshot."""
+    node.http.get("/api/recording")  # Flushes the recorder's buffer.
+    last_file = segment_names(node)[-1]
+    node.http.post("/api/snapshot", {}).ok()
+    eventually(lambda: segment_names(node)[-1] > last_file, "a new file begins")
+
+
+def test_a_recording_reaches_back_to_the_snapshot_before_the_last(
+    make_cluster: MakeCluster, tmp_path: Path
+) -> None:
+    node = make_cluster(1).start()[0]
+    take_snapshot(node)
+    for number in range(6):
+        node.http.set_key(f"incident-{number}", 1).ok()
+        take_snapshot(node)
+        assert f"incident-{number}" in replay(record(node, tmp_path / f"{number}")).out
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("snapshots", [1, 2], ids=["some entries", "all entries"])
+def test_a_download_that_a_compaction_breaks_says_so(make_cluster: MakeCluster, snapshots: int) -> None:
+    """The log is larger than the buffers on its way, so a pipe that is not read delays the download."""
+    arguments = ["--record-mib", "1", "--snapshot-mib", "0"]
+    node = make_cluster(1, arguments=arguments, env=LONG_REQUEST_TIMEOUT).start()[0]
+    take_snapshot(node)
+    fill(node, 40, size=1_000_000)
+    if snapshots == 1:
+        take_snapshot(node)
+    fill(node, 50, size=100_000)
+    command = [*client_command(node.address), "record", "-"]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, bufsize=0) as client:
+        assert client.stdout.read(1)
+        first_index = node.status()["first_log_index"]
+        for _ in range(snapshots):
+            take_snapshot(node)
+        eventually(lambda: node.status()["first_log_index"] > first_index, "the log is compacted")
+        _, error = client.communicate(timeout=TIMEOUT)
+    assert client.returncode == 3
+    assert b"compacted its log during the download: try again" in error
+    assert "the log was compacted during the download" in node.log_text()
+    assert "shutting down" not in node.log_text()
 
 
 @pytest.mark.full

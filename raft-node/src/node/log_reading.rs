@@ -7,9 +7,9 @@ use std::io;
 
 use raft_core::disk::SnapshotFile;
 use raft_core::entry::Entry;
-use raft_core::log::read_entries;
+use raft_core::log::{StoredEntries, read_entries};
 use raft_core::replica::Replica;
-use raft_core::types::{EntryId, LogIndex};
+use raft_core::types::{EntryId, LogIndex, Term};
 
 use super::inbox::LogPart;
 use super::{Input, Node, SnapshotSource};
@@ -22,27 +22,47 @@ use crate::system::threads::unblocked;
 const MAX_ENTRIES: usize = 4096;
 const MAX_ENTRY_BYTES: usize = 1 << 20;
 
-/// How many bytes to read at once.
-const READ_BYTES: usize = 256 << 10;
+/// How many bytes of entries to take from the disk at once. Each time, a whole segment is read.
+const READ_BYTES: usize = 4 << 20;
 
 impl Node {
-    /// Returns at least one entry of the log from `first` to `last`, and maybe not all.
-    pub(crate) async fn entries(&self, first: LogIndex, last: LogIndex) -> Result<Vec<Entry>, RequestError> {
-        let part = self.request_report(|respond| Input::Entries { first, last, respond }).await;
-        let entries = match (part, &self.config().storage) {
-            (Some(LogPart::Stored(stored, terms)), Storage::Directory(directory)) => {
-                let directory = ReadOnlyDir::new(directory);
-                let read = move || read_entries(&directory, &stored, READ_BYTES).map_err(io::Error::other);
-                let failed = |error: io::Error| RequestError::Failed { reason: error.to_string() };
-                let read = unblocked(read).await.map_err(failed)?;
-                // What follows may have been replaced.
-                let ours = read.into_iter().zip(terms).take_while(|(entry, term)| entry.term == *term);
-                ours.map(|(entry, _)| entry).collect()
-            }
-            (Some(LogPart::Here(entries)), _) => entries,
-            _ => Vec::new(),
+    /// Returns at least one entry of the log from `first` to `last`, and maybe not all. Returns `None` if a
+    /// snapshot has replaced `first`.
+    pub(crate) async fn entries(
+        &self,
+        first: LogIndex,
+        last: LogIndex,
+    ) -> Result<Option<Vec<Entry>>, RequestError> {
+        let read = match self.log_part(first, last).await? {
+            LogPart::Compacted => return Ok(None),
+            LogPart::Here(entries) => Ok(entries),
+            LogPart::Stored(stored, terms) => self.read_stored(stored, terms).await,
         };
-        if entries.is_empty() { Err(self.gone()) } else { Ok(entries) }
+        let reason = match read {
+            Ok(entries) if !entries.is_empty() => return Ok(Some(entries)),
+            Ok(_) => format!("the log lacks entry {first}"),
+            Err(error) => error.to_string(),
+        };
+        // A compaction may have deleted the segment just before it was read.
+        match self.log_part(first, first).await? {
+            LogPart::Compacted => Ok(None),
+            _ => Err(RequestError::Failed { reason }),
+        }
+    }
+
+    async fn log_part(&self, first: LogIndex, last: LogIndex) -> Result<LogPart, RequestError> {
+        let part = self.request_report(|respond| Input::Entries { first, last, respond }).await;
+        part.ok_or_else(|| self.gone())
+    }
+
+    /// Reads entries from the disk, as far as they have the expected terms. Later ones may have been replaced.
+    async fn read_stored(&self, stored: StoredEntries, terms: Vec<Term>) -> io::Result<Vec<Entry>> {
+        let Storage::Directory(directory) = &self.config().storage else { return Ok(Vec::new()) };
+        let directory = ReadOnlyDir::new(directory);
+        let read = move || read_entries(&directory, &stored, READ_BYTES).map_err(io::Error::other);
+        let entries = unblocked(read).await?;
+        let expected = entries.into_iter().zip(terms).take_while(|(entry, term)| entry.term == *term);
+        Ok(expected.map(|(entry, _)| entry).collect())
     }
 
     /// Returns the entry before the log's first, and the file of the oldest snapshot that the log continues.
@@ -74,6 +94,9 @@ pub(super) fn beginning(replica: &Replica) -> (EntryId, Option<EntryId>) {
 /// Returns the next entries of a range of the log, few enough to clone them quickly, or where they are.
 pub(super) fn entries(replica: &Replica, first: LogIndex, last: LogIndex) -> LogPart {
     let log = replica.consensus().log();
+    if first <= log.base().index {
+        return LogPart::Compacted;
+    }
     if let Some(stored) = replica.stored_entries(first) {
         let indexes = (first.0..=last.min(log.cold()).0).take(MAX_ENTRIES);
         return LogPart::Stored(stored, indexes.map_while(|index| log.term_at(LogIndex(index))).collect());

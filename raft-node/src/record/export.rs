@@ -15,6 +15,8 @@ use crate::system::threads::unblocked;
 /// How many bytes to read from the ring at once.
 const READ_BYTES: usize = 256 << 10;
 
+const COMPACTED: &str = "the log was compacted during the download: try again";
+
 /// A complete recording, read in chunks. It contains everything that was recorded before it was requested.
 #[derive(Debug)]
 pub struct Recording {
@@ -48,7 +50,8 @@ impl Recording {
     /// Returns the next bytes, or `None` at the end.
     ///
     /// # Errors
-    /// When the node ends, or its files cannot be read. The bytes so far are not a complete recording.
+    /// When the node ends, compacts entries that are still to be read, or cannot read its files. The bytes so
+    /// far are not a complete recording.
     pub async fn next(&mut self) -> Result<Option<Bytes>, RecordingError> {
         if let Some((source, offset)) = self.snapshot.take() {
             let read = source.part(offset).await;
@@ -80,10 +83,11 @@ impl Recording {
 
     async fn prologue(&mut self) -> Result<Bytes, RecordingError> {
         self.next = self.next.max(self.base.index.next());
-        let entries = match self.next <= self.last {
-            true => self.node.entries(self.next, self.last).await?,
-            false => Vec::new(),
-        };
+        let mut entries = Vec::new();
+        if self.next <= self.last {
+            let read = self.node.entries(self.next, self.last).await?;
+            entries = read.ok_or_else(|| RecordingError::Unreadable(COMPACTED.to_owned()))?;
+        }
         if let Some(entry) = entries.last() {
             self.next = entry.index.next();
         }

@@ -9,7 +9,7 @@ use raft_core::kv::{self, ListingResult, QueryAnswer, Store};
 use raft_core::recording::{Header, Observer, Recorder, ReplayError, ReplayStep, replay_observed};
 use raft_core::replica::{Action, CheckpointBase, Event, Replica, Reply, ResumeError};
 use raft_core::state_machine::StateMachine;
-use raft_core::types::{NodeId, Time};
+use raft_core::types::{EntryId, NodeId, Time};
 
 use super::World;
 use crate::checks::unsynced_bytes;
@@ -17,7 +17,7 @@ use crate::checks::unsynced_bytes;
 /// In worlds that make recordings, a recording begins at one in this many turns.
 const START_ONE_IN: u64 = 400;
 
-/// A new file begins at one in this many turns.
+/// A new file begins after each snapshot, as in a node, and also at one in this many turns.
 const NEW_FILE_ONE_IN: u64 = 50;
 
 const PROGRAM: &str = "the simulator's";
@@ -32,6 +32,10 @@ pub(crate) struct Recording {
     actions: Vec<Action>,
     /// The number of actions before each file.
     files: Vec<usize>,
+    /// The latest snapshot when the last file began.
+    snapshot: Option<EntryId>,
+    /// The number of the first file that began after that snapshot.
+    file_after_snapshot: usize,
     /// Whether the replica has had input since its last drain. Only whole turns are recorded.
     is_in_turn: bool,
 }
@@ -49,6 +53,11 @@ impl Recording {
 
     fn begin(&mut self, node_id: &NodeId, replica: &Replica) {
         self.bytes.extend_from_slice(self.recorder.begin(&header(node_id), &replica.checkpoint()));
+        let latest = replica.consensus().latest_snapshot();
+        if latest != self.snapshot {
+            self.snapshot = latest;
+            self.file_after_snapshot = self.files.len();
+        }
         self.files.push(self.actions.len());
     }
 }
@@ -116,7 +125,9 @@ impl World {
         recording.bytes.extend_from_slice(recording.recorder.drained(replica, actions.len()));
         recording.actions.extend_from_slice(actions);
         recording.is_in_turn = false;
-        if self.recording_rng.one_in(NEW_FILE_ONE_IN) && replica.has_checkpoint() {
+        let has_new_snapshot = replica.consensus().latest_snapshot() != recording.snapshot;
+        let is_due = self.recording_rng.one_in(NEW_FILE_ONE_IN) || has_new_snapshot;
+        if is_due && replica.has_checkpoint() {
             recording.begin(&self.nodes[at].id, replica);
         }
         self.nodes[at].recording = Some(recording);
@@ -131,6 +142,8 @@ impl World {
             base,
             actions: Vec::new(),
             files: Vec::new(),
+            snapshot: None,
+            file_after_snapshot: 0,
             is_in_turn: false,
         };
         let node = &self.nodes[at];
@@ -165,6 +178,9 @@ impl World {
     /// Ends the recording of a process, and replays it.
     pub(super) fn end_recording(&mut self, at: usize) {
         let Some(mut recording) = self.nodes[at].recording.take() else { return };
+        // A process can die after a snapshot, before it has a checkpoint for the next file.
+        let latest = self.consensus(at).expect("it is up").latest_snapshot();
+        let file_after_snapshot = (recording.snapshot == latest).then_some(recording.file_after_snapshot);
         // End with a checkpoint, so that the replay compares the whole state. A process can die between a
         // handshake and the turn for it, and a node makes checkpoints only between turns.
         let node = &self.nodes[at];
@@ -181,11 +197,16 @@ impl World {
         let summary =
             match replay_observed(&recording.bytes, Some(base), PROGRAM, &mut machine, &mut replayed) {
                 Ok(summary) => summary,
-                // The log begins too late for every file of the recording.
-                Err(ReplayError::Resume(ResumeError::TooOld { .. })) if is_late => return,
+                Err(ReplayError::Resume(ResumeError::TooOld { .. }))
+                    if is_late && file_after_snapshot.is_none() =>
+                {
+                    return;
+                }
                 Err(error) => panic!("Replay: of n{}, {error}", at + 1),
             };
         assert!(is_late || summary.passed_over == 0, "Replay: n{}'s log is as it was", at + 1);
+        let is_complete = file_after_snapshot.is_none_or(|file| summary.passed_over <= file);
+        assert!(is_complete, "Replay: n{} skips events after its latest snapshot", at + 1);
         let again = replayed.actions;
         let recorded = &recording.actions[recording.files[summary.passed_over]..];
         let other = recorded.iter().zip(&again).find(|(then, now)| then != now && !forgets(then, now));
