@@ -54,6 +54,7 @@ pub fn forced_for(bug: Bug) -> &'static [Fault] {
             Fault::Transfer,
         ],
         Bug::RemovedHeard => &[Fault::RemoveMember, Fault::RemoveCutOff],
+        Bug::UncommittedConfigurationWins | Bug::RemovalInferred => &[Fault::ReplaceMember],
         Bug::RefusedRenewalsEndLease => &[Fault::FullDisk],
         _ => &[],
     }

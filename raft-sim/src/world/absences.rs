@@ -17,7 +17,7 @@ use crate::history::OperationKind;
 use crate::plan::{CrashMode, ReleaseMix, SimulationPlan};
 use crate::rng::SeededRng;
 
-/// One in this many seeds has such a run.
+/// One in this many seeds has such a run. Every seed has one if replacements are forced.
 const SEEDS_ONE_IN: u64 = 4;
 
 const ROUNDS: usize = 4;
@@ -42,9 +42,10 @@ const CHANGES: [Fault; 6] = [
 
 impl World {
     /// Draws the world for such a run, if the seed has one.
-    pub(crate) fn for_absences(seed: u64, options: &Options) -> Option<World> {
+    pub(crate) fn for_absences(seed: u64, options: &Options, forced: &[Fault]) -> Option<World> {
         let mut rng = SeededRng::stream(seed, "absences");
-        if !rng.one_in(SEEDS_ONE_IN) {
+        let is_drawn = rng.one_in(SEEDS_ONE_IN);
+        if !is_drawn && !forced.contains(&Fault::ReplaceMember) {
             return None;
         }
         let plan = SimulationPlan {

@@ -190,8 +190,12 @@ impl World {
 /// Whether a candidate would get a quorum's votes from these servers (paper §5.4.1, §6).
 fn can_win(candidate: &Consensus, servers: &[&Consensus]) -> bool {
     let log_end = |server: &Consensus| (server.log().last_term(), server.log().last_index());
-    let grants_vote =
-        |id: &NodeId| servers.iter().any(|server| server.id() == id && log_end(server) <= log_end(candidate));
+    // A known fault: a server that joined later cannot tell a first member without a log from a wiped one.
+    let is_distrusted = |server: &Consensus| {
+        !server.configuration().contains(candidate.id()) && log_end(server).1 == LogIndex::ZERO
+    };
+    let would_vote = |server: &Consensus| log_end(server) <= log_end(candidate) && !is_distrusted(server);
+    let grants_vote = |id: &NodeId| servers.iter().any(|server| server.id() == id && would_vote(server));
     let members = candidate.configuration();
     let (_, committed) = candidate.configuration_at(candidate.commit_index());
     candidate.configuration_index() > LogIndex::ZERO
