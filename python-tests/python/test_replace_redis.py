@@ -177,6 +177,21 @@ def test_a_child_process_gets_the_prefix_from_the_replaced_variable(monkeypatch:
     assert in_parent["CELERY_BROKER_TRANSPORT_OPTIONS"] == {"global_keyprefix": "shop/celery/"}
 
 
+def test_the_url_can_come_from_celerys_variable(monkeypatch: pytest.MonkeyPatch) -> None:
+    def load_settings() -> dict[str, Any]:
+        settings: dict[str, Any] = {"CACHES": {"default": CACHE}, "CHANNEL_LAYERS": {"default": LAYER}}
+        replace_redis(settings, os.environ["CELERY_BROKER_URL"], prefix="shop/")
+        return settings
+
+    monkeypatch.setenv("CELERY_BROKER_URL", URL)
+    in_parent = load_settings()
+    assert os.environ["CELERY_BROKER_URL"] == CELERY_URL
+    in_child = load_settings()
+    assert in_child["CACHES"]["default"]["LOCATION"] == URL
+    assert in_child["CHANNEL_LAYERS"]["default"]["CONFIG"]["location"] == URL
+    assert in_child == in_parent
+
+
 @pytest.mark.parametrize("name", ["BROKER_URL", "CELERY_BROKER", "RESULT_BACKEND"])
 def test_a_variable_of_the_celery_command_stays_and_is_reported_without_its_value(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture, name: str
