@@ -1,10 +1,10 @@
-//! Calls Python code that may still run when the interpreter exits.
+//! Calls Python code that may still run when the interpreter exits. `clippy.toml` refuses other calls.
 
 use pyo3::BoundObject as _;
 use pyo3::intern;
 use pyo3::prelude::*;
 use pyo3::sync::PyOnceLock;
-use pyo3::types::{PyTuple, PyType};
+use pyo3::types::{PyString, PyTuple, PyType};
 
 /// Calls a method that runs the program's code, with new context variables. Otherwise a query could change
 /// the results of later commands on one replica, as by setting the precision of `decimal`.
@@ -15,10 +15,19 @@ pub(crate) fn call_user_code<'py>(
 ) -> PyResult<Bound<'py, PyAny>> {
     static CONTEXT: PyOnceLock<Py<PyType>> = PyOnceLock::new();
     let py = host.py();
-    let run = CONTEXT.import(py, "contextvars", "Context")?.call0()?.getattr(intern!(py, "run"))?;
+    let context = call_python(CONTEXT.import(py, "contextvars", "Context")?.as_any(), ())?;
     let arguments = arguments.into_pyobject(py).map_err(Into::into)?.into_bound();
     let call: Vec<_> = [host.getattr(name)?].into_iter().chain(arguments).collect();
-    call_python(&run, PyTuple::new(py, call)?)
+    call_python_method(&context, intern!(py, "run"), PyTuple::new(py, call)?)
+}
+
+/// As [`call_python`], for a method.
+pub(crate) fn call_python_method<'py>(
+    object: &Bound<'py, PyAny>,
+    name: impl IntoPyObject<'py, Target = PyString>,
+    arguments: impl IntoPyObject<'py, Target = PyTuple>,
+) -> PyResult<Bound<'py, PyAny>> {
+    call_python(&object.getattr(name)?, arguments)
 }
 
 /// Calls a function that is written in Python, and so may still run when the interpreter exits.
@@ -29,6 +38,7 @@ pub(crate) fn call_python<'py>(
     // This precedes the guard, so that no Python object is dropped before it.
     let arguments = arguments.into_pyobject(function.py()).map_err(Into::into)?.into_bound();
     // PyO3 declares that Python never unwinds. An optimiser that saw this call would remove the guard.
+    #[expect(clippy::disallowed_methods, reason = "this is the guarded call")]
     let call: &dyn Fn() -> PyResult<Bound<'py, PyAny>> = &|| function.call1(&arguments);
     let guard = ParkOnThreadExit;
     let result = std::hint::black_box(call)();

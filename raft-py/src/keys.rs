@@ -9,6 +9,7 @@ use pyo3::types::{PyBytes, PyString};
 use raft_node::blocking::{Failure, FailureCode};
 use raft_node::store::{Item, Op, Range, Revision, Store, Value, prefix};
 
+use crate::interpreter_exit::call_python_method;
 use crate::text::Text;
 
 const ERRORS: &CStr = c"surrogateescape";
@@ -25,7 +26,7 @@ impl FromPyObject<'_, '_> for Key {
 
     fn extract(given: Borrowed<'_, '_, PyAny>) -> PyResult<Key> {
         Text::extract(given).map(|text| Key::Text(text.0)).or_else(|error| {
-            let encoded = given.call_method1("encode", ("utf-8", ERRORS.to_string_lossy()));
+            let encoded = call_python_method(&given, "encode", ("utf-8", ERRORS.to_string_lossy()));
             let is_text = given.is_instance_of::<PyString>();
             encoded.and_then(|bytes| bytes.extract()).ok().filter(|_| is_text).map(Key::Binary).ok_or(error)
         })

@@ -20,6 +20,7 @@ use tokio::time::sleep;
 use crate::background::Running;
 use crate::blocking_calls::{Options, closed, is_exiting};
 use crate::interpreter_access;
+use crate::interpreter_exit::{call_python, call_python_method};
 
 /// What Python calls when a lease is lost. Its argument says whether the node or client was closed.
 type LossCallback = Arc<Mutex<Option<Py<PyAny>>>>;
@@ -193,7 +194,7 @@ impl Drop for LossReport {
         let call = move |py: Python<'_>| {
             let lost = lost.into_bound(py);
             if !is_exiting()
-                && let Err(error) = lost.call1((is_closed,))
+                && let Err(error) = call_python(&lost, (is_closed,))
             {
                 error.write_unraisable(py, None);
             }
@@ -216,7 +217,8 @@ async fn abandoned(lease: &Kept, event_loop: Option<Py<PyAny>>) {
         }
         let _alone = GIL_REQUESTS.acquire().await;
         let asked = Arc::clone(&event_loop);
-        let is_closed = move |py: Python<'_>| asked.call_method0(py, "is_closed")?.extract::<bool>(py);
+        let is_closed =
+            move |py: Python<'_>| call_python_method(asked.bind(py), "is_closed", ())?.extract::<bool>();
         let answer = threads::unblocked(move || Ok(interpreter_access::attach(is_closed))).await;
         if matches!(answer, Ok(Some(Ok(true)))) && !lease.is_relied_on() {
             return;

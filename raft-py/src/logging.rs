@@ -17,6 +17,7 @@ use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::{Layer, registry};
 
 use crate::interpreter_access;
+use crate::interpreter_exit::call_python_method;
 
 /// The length of the queue.
 const QUEUE_CAPACITY: usize = 1024;
@@ -64,7 +65,8 @@ pub(crate) fn start(py: Python<'_>) {
 
 /// Checks which levels the program wants. Other lines are dropped before they need the GIL.
 fn refresh_min_level(py: Python<'_>) {
-    let least = py.import("raft_py._log").and_then(|log| log.call_method0("least_level")?.extract::<u64>());
+    let log = py.import("raft_py._log");
+    let least = log.and_then(|log| call_python_method(log.as_any(), "least_level", ())?.extract::<u64>());
     if let Ok(least) = least {
         MIN_LEVEL.store(u8::try_from(least).unwrap_or(u8::MAX), Ordering::Relaxed);
     }
@@ -97,11 +99,12 @@ fn forward_records(waiting: &Receiver<LogRecord>) {
 }
 
 fn deliver(py: Python<'_>, line: &LogRecord) -> PyResult<()> {
-    let logger = py.import("logging")?.call_method1("getLogger", (&line.logger,))?;
+    let logger = call_python_method(py.import("logging")?.as_any(), "getLogger", (&line.logger,))?;
     if line.is_visible {
-        return py.import("raft_py._log")?.call_method1("warn_visibly", (logger, &line.message)).map(|_| ());
+        let log = py.import("raft_py._log")?;
+        return call_python_method(log.as_any(), "warn_visibly", (logger, &line.message)).map(|_| ());
     }
-    logger.call_method1("log", (line.level, "%s", &line.message)).map(|_| ())
+    call_python_method(&logger, "log", (line.level, "%s", &line.message)).map(|_| ())
 }
 
 /// Returns the number of a level in Python's `logging`. TRACE becomes DEBUG.

@@ -10,6 +10,7 @@ use raft_node::machine::StateMachine;
 use raft_sim::SeededRng;
 use raft_sim::custom_machine::{Failure, StateMachineTest};
 
+use crate::interpreter_exit::call_python;
 use crate::machine::{Machine, PendingException, bytes, save_interrupt};
 
 /// Ends the trial with this reason, without printing a panic.
@@ -20,7 +21,7 @@ fn fail(reason: String) -> ! {
 /// Returns a function that generates a command or a query. After an exception, it returns empty ones.
 fn generator(draw: Py<PyAny>, raised: PendingException) -> impl FnMut(&mut SeededRng) -> Bytes + 'static {
     move |dice| {
-        let drawn = Python::attach(|py| bytes(&draw.bind(py).call1((dice.next(),))?));
+        let drawn = Python::attach(|py| bytes(&call_python(draw.bind(py), (dice.next(),))?));
         drawn.unwrap_or_else(|error| {
             raised.lock().get_or_insert(error);
             Bytes::new()
@@ -53,7 +54,7 @@ pub(crate) fn simulate(
     let kept = raised.clone();
     let machine = move |folder: &Path| -> Box<dyn StateMachine> {
         let made = Python::attach(|py| {
-            let made = make.bind(py).call0().and_then(|host| Machine::new(&host));
+            let made = call_python(make.bind(py), ()).and_then(|host| Machine::new(&host));
             made.inspect_err(|error| save_interrupt(py, &kept, error))
         });
         let mut made = made.unwrap_or_else(|error| fail(format!("the class raised {error}")));

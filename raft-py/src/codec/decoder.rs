@@ -10,7 +10,7 @@ use rustc_hash::FxBuildHasher;
 use super::strings;
 use super::structure::{Excess, MAX_DEPTH, MAX_DIGITS, find_excess};
 use crate::gil_sharing::GilSharing;
-use crate::interpreter_exit::call_python;
+use crate::interpreter_exit::{call_python, call_python_method};
 
 type Any<'py> = Bound<'py, PyAny>;
 
@@ -204,7 +204,7 @@ impl<'a, 'py> Decoder<'a, 'py> {
         }
         match text.parse::<i64>() {
             Ok(number) => Ok(PyInt::new(self.py, number).into_any()),
-            Err(_) => self.py.get_type::<PyInt>().call1((text,)).map_err(|_| not_json()),
+            Err(_) => call_python(self.py.get_type::<PyInt>().as_any(), (text,)).map_err(|_| not_json()),
         }
     }
 
@@ -248,7 +248,10 @@ impl<'a, 'py> Decoder<'a, 'py> {
         self.rest = &self.rest[length..];
         let text = match str::from_utf8(&content) {
             Ok(text) => PyString::new(self.py, text).into_any(),
-            Err(_) => PyBytes::new(self.py, &content).call_method1("decode", ("utf-8", "surrogatepass"))?,
+            Err(_) => {
+                let bytes = PyBytes::new(self.py, &content);
+                call_python_method(bytes.as_any(), "decode", ("utf-8", "surrogatepass"))?
+            }
         };
         Ok(Name { text, is_tag: content.starts_with(b"$") })
     }

@@ -12,7 +12,7 @@ use super::references::{References, Scope, Step};
 use super::strings;
 use super::structure::{Excess, find_excess};
 use crate::gil_sharing::GilSharing;
-use crate::interpreter_exit::call_python;
+use crate::interpreter_exit::{call_python, call_python_method};
 
 type Any<'py> = Bound<'py, PyAny>;
 /// Where a value is, if references to it are searched.
@@ -210,7 +210,9 @@ impl<'a, 'py> Encoder<'a, 'py> {
         }
         let bytes = text.encode_utf8().or_else(|_| {
             self.has_surrogates = true;
-            PyResult::Ok(text.call_method1("encode", ("utf-8", "surrogatepass"))?.cast_into()?)
+            PyResult::Ok(
+                call_python_method(text.as_any(), "encode", ("utf-8", "surrogatepass"))?.cast_into()?,
+            )
         })?;
         strings::write(&mut self.out, bytes.as_bytes());
         Ok(())
@@ -228,7 +230,7 @@ impl<'a, 'py> Encoder<'a, 'py> {
             return Err(too_deep());
         }
         if depth >= MAX_OPEN_CONTAINERS {
-            let limit = value.py().import("sys")?.call_method0("getrecursionlimit")?;
+            let limit = call_python_method(value.py().import("sys")?.as_any(), "getrecursionlimit", ())?;
             if depth >= limit.extract()? {
                 return Err(too_deep());
             }
