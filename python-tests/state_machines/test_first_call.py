@@ -5,6 +5,7 @@ The table of node states checks the results of such calls. These tests interrupt
 
 import asyncio
 import gc
+import time
 
 import pytest
 from raft_harness import TIMEOUT
@@ -13,7 +14,7 @@ from raft_harness.ports import free_ports
 from raft_harness.process import PYTHON_TESTS
 from raft_harness.python_binding import run
 from raft_harness.skip_report import require_packages
-from raft_py import NoLeaderError, NotRunningError, RaftNode, call_async
+from raft_py import NoLeaderError, NotRunningError, RaftNode, call_async, latest
 from raft_py._node.local_node import LocalNode
 
 pytestmark = pytest.mark.full
@@ -47,16 +48,20 @@ def test_each_start_makes_one_call_wait(node, counter, monkeypatch):
         assert len(waits) == starts
 
 
-def test_a_timeout_without_a_leader_has_no_effect(node, counter, tmp_path):
+def test_the_wait_ends_5_seconds_after_the_request_timeout_without_effect(node, counter, tmp_path):
     impatient = HeldCounter()
     port = int(node.address.rpartition(":")[2])
     other = RaftNode("a", port, single=True, data_dir=tmp_path, state_machine=impatient, request_timeout=0.2)
     with HeldCounter.held():
         other.start(timeout=2)
         for call in (impatient.add, lambda: asyncio.run(call_async(impatient.add))):
+            began = time.monotonic()
             with pytest.raises(NoLeaderError, match="still starting") as raised:
                 call()
+            assert time.monotonic() - began > 5  # A busy host can only make it longer.
             assert not raised.value.maybe_happened
+            assert "first call latest()" in str(raised.value)
+    assert latest(impatient, timeout=TIMEOUT).count == 1
     other.stop()
     with node:
         assert counter.add() == 2
