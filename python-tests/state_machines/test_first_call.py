@@ -94,6 +94,7 @@ import gevent, gevent.monkey; gevent.monkey.patch_all()
 sys.path.append({str(PYTHON_TESTS)!r})
 from raft_harness.held_counter import HeldCounter
 
+gevent.get_hub()  # gevent can deadlock if two threads create its first hubs at once, as `restore` would.
 counter = HeldCounter()
 port = {node.address.rpartition(":")[2]}
 node = RaftNode("a", port, single=True, data_dir={str(tmp_path)!r}, state_machine=counter, request_timeout=10)
