@@ -4,10 +4,13 @@ The two tables are `states.py` and `operations.py` in raft_harness/state_table. 
 
 - An operation ends. On an idle host, it ends within its timeout.
 - It succeeds if the state serves what it needs, and fails if the state refuses that.
+- An error has one of the state's codes, with the right `maybe_happened`.
 - A read has every acknowledged write, and a stale read has what the node had applied before the state began.
 - After a successful write, the next read at that node has it.
 - A successful write is applied once. A failed one is not applied, unless its error says that it may be.
 - The other members keep serving, and all replicas are equal once the state has ended.
+
+Calls that are in flight when a state begins keep the same promises.
 """
 
 import itertools
@@ -16,7 +19,7 @@ import time
 from dataclasses import dataclass, replace
 
 import pytest
-from raft_harness import TIMEOUT, eventually
+from raft_harness import TIMEOUT, MakeCluster, eventually
 from raft_harness.state_table.nodes import (
     REPORTED_ERRORS,
     REQUEST_TIMEOUT,
@@ -26,8 +29,26 @@ from raft_harness.state_table.nodes import (
     WorkersNode,
     retry,
 )
-from raft_harness.state_table.operations import ADMINISTRATIVE, REQUESTS, SHORT_TIMEOUT, STOP
-from raft_harness.state_table.states import NOTHING, STATES
+from raft_harness.state_table.operations import (
+    ADMINISTRATIVE,
+    IN_FLIGHT,
+    REQUESTS,
+    SHORT_TIMEOUT,
+    STOP,
+    TRIGGERS,
+    Operation,
+)
+from raft_harness.state_table.states import (
+    BUSY_HOST_ERRORS,
+    CONFLICT,
+    NOTHING,
+    STATES,
+    TIMED_OUT,
+    TRANSITIONS,
+    UNREACHABLE,
+    Error,
+    State,
+)
 
 NODE_CLASSES = {"python": PythonNode, "workers": WorkersNode, "c": CNode}
 TARGETS = ("notes", "rows", "store")
@@ -47,10 +68,12 @@ class Write:
 class Checker:
     """Runs operations at a node in a state, and collects the promises that they break."""
 
-    def __init__(self, cluster, state, timed):
+    def __init__(self, cluster, state, timed, repeats=True):
         self.cluster = cluster
         self.state = state
         self.timed = timed
+        self.repeats = repeats
+        """Whether an operation gets a further attempt after an error that a busy host may have caused."""
         self.writes = []
         self.broken = []
 
@@ -74,16 +97,21 @@ class Checker:
         self.broken += [f"{thread.name}: it does not end" for thread in threads if thread.is_alive()]
 
     def _check(self, name, operation, timeout):
-        # A busy host can make any request time out, so one that must succeed gets further attempts.
-        must_succeed = operation.needs in self.state.serves
+        """Runs an operation until it succeeds, or fails as the state allows."""
+        expected = () if operation.needs in self.state.serves else self.state.errors
         deadline = time.monotonic() + TIMEOUT
         try:
             for number in itertools.count():
-                error = self._attempt(name, operation, f"{name}-{number}", timeout)
-                print(f"{name}: {error.code if error else 'ok'}\n", end="")  # One write for all threads.
-                if error is None or not must_succeed:
+                reported = self._attempt(name, operation, operation.tag or f"{name}-{number}", timeout)
+                error = reported and Error(reported.code, reported.maybe_happened)
+                print(f"{name}: {error or 'ok'}\n", end="")  # One write for all threads.
+                if error is None or error in expected:
                     return
-                assert time.monotonic() < deadline, f"it keeps failing: {error!r}"
+                assert error in BUSY_HOST_ERRORS, f"unexpected {error}: {reported}"
+                assert not self.timed, f"unexpected {error} on an idle host: {reported}"
+                if not self.repeats:
+                    return
+                assert time.monotonic() < deadline, f"it keeps failing with {error}: {reported}"
                 time.sleep(0.1)
         except Exception as violation:
             self.broken.append(f"{name}: {type(violation).__name__}: {violation}".splitlines()[0])
@@ -100,6 +128,8 @@ class Checker:
         if operation.writes:
             counts = (1,) if error is None else (0, 1) if error.maybe_happened else (0,)
             self.writes.append(Write(operation.writes, tag, counts))
+        if operation.reads and error is not None and not name.startswith("http."):
+            assert not error.maybe_happened, f"a read has an unknown outcome: {error!r}"
         if self.timed:
             self._check_duration(name, operation, timeout, took)
         if error is None:
@@ -145,17 +175,23 @@ def cells(kinds, quick=None):
     ]
 
 
-@pytest.fixture
-def checker(make_cluster, kind, state_name, timed):
-    """A checker whose node is a follower with a snapshot, and has then entered the state."""
-    state = STATES[state_name]
-    if kind == "workers":  # Its reads are queries, and other members can serve what this one refuses.
-        state = replace(state, refuses=NOTHING, is_behind=False)
-    cluster = make_cluster(kind=HeldCluster, node_class=NODE_CLASSES[kind], settings=state.settings).start()
-    leader = {"node_id": cluster.other.node_id}
-    retry(lambda: cluster.other.request("POST", "/api/transfer", leader), f"{cluster.other} leads")
+def start_cluster(make_cluster: MakeCluster, kind: str, settings: dict[str, int]) -> HeldCluster:
+    """Returns a cluster whose `node` is a follower with a snapshot."""
+    cluster = make_cluster(kind=HeldCluster, node_class=NODE_CLASSES[kind], settings=settings).start()
+    cluster.make_leader(cluster.other)
     cluster.write(BEFORE, TARGETS)
     cluster.snapshot()
+    return cluster
+
+
+@pytest.fixture
+def checker(make_cluster, kind, state_name, timed):
+    """A checker whose node has entered the state."""
+    state = STATES[state_name]
+    if kind == "workers":  # Its reads are queries, and other members can serve what this one refuses.
+        errors = (*state.errors, TIMED_OUT, UNREACHABLE, CONFLICT)
+        state = replace(state, refuses=NOTHING, errors=errors, is_behind=False)
+    cluster = start_cluster(make_cluster, kind, state.settings)
     state.enter(cluster)
     cluster.write(DURING, state.others_write)
     return Checker(cluster, state, timed)
@@ -187,8 +223,9 @@ def equal_contents(cluster, target):
     """Waits until all replicas have the last write, and returns what they hold."""
 
     def replicas():
+        members = cluster.others(*cluster.removed)
         found = [
-            retry(lambda it=node: it.tags(target, "stale"), f"{node} reads {target}") for node in cluster
+            retry(lambda it=node: it.tags(target, "stale"), f"{node} reads {target}") for node in members
         ]
         assert all(AFTER in it and it == found[0] for it in found), found
         return found
@@ -202,7 +239,9 @@ def end_state_and_check(checker, restart):
     if restart:
         cluster.node.restart()
     for node in cluster:
-        if not node.running:
+        if node.is_stopping:
+            node.restart()
+        elif not node.running:
             node.start()
     cluster.write(AFTER, TARGETS)
     checker.check_writes({target: equal_contents(cluster, target) for target in TARGETS})
@@ -224,5 +263,47 @@ def test_operations_keep_their_promises(checker, kind):
 @pytest.mark.deadline(400)
 @pytest.mark.parametrize(("kind", "state_name"), cells(["python", "c"]))
 def test_a_stop_ends_and_the_node_starts_again(checker):
+    checker.state = replace(checker.state, errors=(TIMED_OUT,))
     checker.run_together({"stop": STOP}, SHORT_TIMEOUT)
     end_state_and_check(checker, restart=True)
+
+
+def start_in_flight(checker: Checker, name: str, operation: Operation) -> threading.Thread:
+    """Starts an operation, and returns once its write, if it has one, is committed."""
+    node = checker.cluster.node
+    last_index = node.status()["last_log_index"]
+    (thread,) = checker.start({name: operation}, REQUEST_TIMEOUT)
+    if operation.writes:
+        eventually(
+            lambda: node.status()["commit_index"] > last_index or not thread.is_alive(),
+            f"{name} is committed",
+        )
+    return thread
+
+
+@pytest.mark.full
+@pytest.mark.deadline(400)
+@pytest.mark.parametrize("role", ["follower", "leader"])
+@pytest.mark.parametrize("state_name", TRANSITIONS)
+@pytest.mark.parametrize("kind", NODE_CLASSES)
+def test_calls_in_flight_keep_their_promises(
+    make_cluster: MakeCluster, kind: str, state_name: str, role: str, timed: bool
+) -> None:
+    transition = TRANSITIONS[state_name]
+    cluster = start_cluster(make_cluster, kind, {})
+    if role == "leader":
+        cluster.make_leader(cluster.node)
+    state = State(transition.begin, serves=NOTHING, errors=transition.errors, others_write=())
+    checker = Checker(cluster, state, timed, repeats=False)
+    for node in cluster:
+        node.set_flags("hold-apply")
+    interfaces = cluster.node.interfaces
+    calls = {"trigger": TRIGGERS[interfaces[0]]} | operations_of(interfaces, IN_FLIGHT)
+    threads = [start_in_flight(checker, name, operation) for name, operation in calls.items()]
+    state.enter(cluster)
+    if transition.blocks_http:
+        checker.wait_for([thread for thread in threads if not thread.name.startswith("http.")])
+        checker.timed = False
+        cluster.release()
+    checker.wait_for(threads)
+    end_state_and_check(checker, restart=False)

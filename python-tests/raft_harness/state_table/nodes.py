@@ -4,7 +4,8 @@ import functools
 import itertools
 import json
 import subprocess
-from contextlib import closing
+import threading
+from contextlib import closing, suppress
 from urllib.parse import urlencode
 
 from raft_py import RaftError, RaftNode
@@ -15,7 +16,7 @@ from raft_harness.http import Http, Unreachable
 from raft_harness.ports import free_ports
 from raft_harness.process import PYTHON_TESTS, Process
 from raft_harness.state_table import objects
-from raft_harness.waiting import eventually
+from raft_harness.waiting import TIMEOUT, eventually
 
 # In seconds. It exceeds the 5 seconds for which a Python call waits for its own replica.
 REQUEST_TIMEOUT = 6
@@ -53,10 +54,16 @@ class HeldNode(Node):
     def __init__(self, cluster, node_id, port):
         super().__init__(cluster, node_id, port)
         self.prefix = str(cluster.directory / node_id)
+        self.join: str | None = None
+        """The address through which it joins, unless it is an initial member."""
+        self.is_stopping = False
 
     def set_flags(self, *names):
         for name in names:
             objects.flag(self.prefix, name).touch()
+
+    def clear_flag(self, name: str) -> None:
+        objects.flag(self.prefix, name).unlink()
 
     def is_held(self):
         return objects.flag(self.prefix, "reached").exists()
@@ -94,9 +101,20 @@ class HeldNode(Node):
     def put(self, key, value=1, **fields):
         self.request("POST", "/api/set", {"key": key, "value": value, **fields})
 
+    def begin_stop(self) -> None:
+        """Requests a stop, which a held step may delay, and does not wait for it."""
+
+        def stop() -> None:
+            with suppress(*REPORTED_ERRORS):
+                self.request_stop(TIMEOUT)
+
+        self.is_stopping = True
+        threading.Thread(target=stop, daemon=True).start()
+
     def restart(self, *flags):
         """Stops gracefully, and starts with these flags."""
         self.stop()
+        self.is_stopping = False
         self.set_flags(*flags)
         self.start()
 
@@ -116,14 +134,16 @@ class PythonNode(HeldNode):
         self.http.close()
         self.notes = objects.Notes(self.prefix)
         self.rows = (objects.Rows if self.cluster.version == 1 else objects.MigratedRows)(self.prefix)
+        peers = {node.node_id: node.address for node in self.cluster.initial_members}
+        membership = {"join": [self.join]} if self.join else {"peers": peers}
         self.raft = RaftNode(
             self.node_id,
             self.port,
-            peers={node.node_id: node.address for node in self.cluster},
             data_dir=self.data,
             shared={"notes": self.notes, "rows": self.rows},
             workers=self.workers,
             request_timeout=REQUEST_TIMEOUT,
+            **membership,
             **self.cluster.settings,
         )
         self.raft.start()
@@ -161,8 +181,9 @@ class CNode(HeldNode):
 
     def start(self):
         self.http.close()
+        membership = {"join": self.join} if self.join else {"peers": self.cluster.peers}
         settings = {
-            "peers": self.cluster.peers,
+            **membership,
             "data_dir": self.data,
             "request_timeout": 1000 * REQUEST_TIMEOUT,
             **self.cluster.settings,
@@ -210,13 +231,29 @@ class HeldCluster(Cluster):
         """The version of `rows` in the nodes that start from now on."""
         super().__init__(directory, size)
         self.node = self.nodes[-1]
+        self.initial_members = list(self.nodes)
+        self.removed: list[HeldNode] = []
 
     def _make_nodes(self, size):
         return [self.node_class(self, f"node_{n}", port) for n, port in enumerate(free_ports(size))]
 
     @property
+    def peers(self) -> str:
+        return ",".join(f"{node.node_id}={node.address}" for node in self.initial_members)
+
+    @property
     def other(self):
         return self.others(self.node)[0]
+
+    def new_node(self) -> HeldNode:
+        """Returns a further node, which is neither started nor a member."""
+        (port,) = free_ports(1)
+        node = self.node_class(self, f"node_{len(self.nodes)}", port)
+        self.nodes.append(node)
+        return node
+
+    def make_leader(self, node: HeldNode) -> None:
+        retry(lambda: node.request("POST", "/api/transfer", {"node_id": node.node_id}), f"{node} leads")
 
     def add(self, on, *arguments):
         """Adds a tag at another member, at least once."""

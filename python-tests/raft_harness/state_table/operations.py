@@ -5,12 +5,13 @@ import http.client
 import json
 from collections.abc import Callable
 from contextlib import closing, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from raft_py import Batch, call_async, latest
 from raft_py.recipes import Lock, Queue
 
 from raft_harness.state_table.nodes import REQUEST_TIMEOUT, Failure
+from raft_harness.state_table.objects import TRIGGER
 from raft_harness.state_table.states import (
     ADMINISTRATION,
     NOTES,
@@ -46,6 +47,8 @@ class Operation:
     """Whether they need only include what the node had applied before the state began."""
     requests: int = 1
     """How many requests it makes, each of which may take its timeout."""
+    tag: str | None = None
+    """The tag that it gets, if that has a meaning."""
 
 
 def read(run, on, consistency):
@@ -65,7 +68,7 @@ def python_watch(node, tag):
     with node.raft.watch(key=tag) as changes:
         node.raft.set(tag, 1)
         if not changes.next(REQUEST_TIMEOUT):
-            raise Failure("timeout", maybe_happened=True)
+            raise Failure("timeout", maybe_happened=False)
 
 
 def python_lease(node, tag):
@@ -225,6 +228,19 @@ HTTP = {
 }
 
 REQUESTS = {"python": PYTHON, "c": C, "http": HTTP}
+
+
+def select(table: dict[str, Operation], *names: str) -> dict[str, Operation]:
+    return {name: table[name] for name in names}
+
+
+# These are in flight when a state begins. The trigger blocks `notes`, and the others wait behind it.
+TRIGGERS = {"python": replace(PYTHON["call"], tag=TRIGGER), "c": replace(C["propose"], tag=TRIGGER)}
+IN_FLIGHT = {
+    "python": select(PYTHON, "latest", "call", "call_async", "batch"),
+    "c": select(C, "query", "propose", "propose_async", "queue_propose"),
+    "http": select(HTTP, "query", "propose"),
+}
 
 
 def administration(run):
