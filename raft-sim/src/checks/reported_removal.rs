@@ -22,4 +22,8 @@ pub(crate) fn check(consensus: &Consensus, committed: &LeaderCompleteness) {
         }
     });
     assert!(is_true, "False Removal: {id} reports its removal at {index}, and no such change is committed");
+    if let Some(Removed::ToldBy(peer, _)) = consensus.removed() {
+        let is_newer = index > consensus.configuration_index();
+        assert!(is_newer, "False Removal: {id} believes {peer}, although it has a later configuration");
+    }
 }
