@@ -220,6 +220,8 @@ bugs! {
     UncommittedRemovalReported,
     /// A server with a log infers its removal from a peer's configuration, which may not be committed.
     RemovalInferred,
+    /// A server that still reads its snapshot believes a removal that the snapshot has undone.
+    RemovalBelievedDuringRestore,
     /// A configuration stays in force after its log entry is truncated (paper §6).
     ConfigurationOutlivesTruncation,
 
