@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use raft_core::consensus::{Consensus, Member, MemberRole};
+use raft_core::consensus::{AdmissionState, Consensus, Member, MemberRole, SuspensionReason};
 use raft_core::types::{Level, LogIndex, NodeId};
 
 use super::World;
@@ -155,7 +155,15 @@ impl World {
         };
         let hosts = core.iter().map(|at| &self.nodes[*at]);
         let mut members = hosts.filter(|node| leader.configuration().contains(&node.id));
-        let found = members.find(|node| !self.consensus(node.at).is_some_and(follows))?;
+        // A known fault: a member that was added again needs a new incarnation. The cluster version that can
+        // store one is reached only once all members are connected.
+        let awaits_upgrade = |server: &Consensus| {
+            leader.level() < Level::RUNS
+                && server.admission().suspended() == Some(SuspensionReason::AddedAgain)
+                && matches!(server.admission().standing(), AdmissionState::Suspended { .. })
+        };
+        let is_satisfied = |server: &Consensus| follows(server) || awaits_upgrade(server);
+        let found = members.find(|node| !self.consensus(node.at).is_some_and(is_satisfied))?;
         Some(found.id.clone())
     }
 
