@@ -140,3 +140,35 @@ def test_a_daemon_thread_does_not_change_the_exit(
     expected_output = "" if ending.exit_code == -signal.SIGTERM else "torn down"
     assert (done.returncode, done.stdout) == (ending.exit_code, expected_output), done.stderr
     assert "panicked" not in done.stderr
+
+
+FAILING_HANDLER = """
+import logging
+
+class FailingHandler(logging.Handler):
+    def emit(self, _record):
+        if threading.current_thread() is not threading.main_thread():
+            raise ValueError("as planned")
+
+def stay_in_hook(_unraisable):
+    is_in_hook.set()
+    while True:
+        time.sleep(0.001)
+
+class SlowTeardown:
+    def __del__(self, sleep=time.sleep):
+        sleep(0.1)
+
+is_in_hook = threading.Event()
+sys.unraisablehook = stay_in_hook
+logging.basicConfig(level="INFO", handlers=[FailingHandler()])
+node = solo().start()
+assert is_in_hook.wait(TIMEOUT / 2), "no handler has failed"
+sys.modules["slow_teardown"] = SlowTeardown()
+"""
+
+
+@pytest.mark.full
+def test_the_report_of_a_log_handlers_exception_does_not_change_the_exit() -> None:
+    done = run(FAILING_HANDLER)
+    assert done.returncode == 0, done.stderr

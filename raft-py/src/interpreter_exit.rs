@@ -37,9 +37,20 @@ pub(crate) fn call_python<'py>(
 ) -> PyResult<Bound<'py, PyAny>> {
     // This precedes the guard, so that no Python object is dropped before it.
     let arguments = arguments.into_pyobject(function.py()).map_err(Into::into)?.into_bound();
-    // PyO3 declares that Python never unwinds. An optimiser that saw this call would remove the guard.
     #[expect(clippy::disallowed_methods, reason = "this is the guarded call")]
-    let call: &dyn Fn() -> PyResult<Bound<'py, PyAny>> = &|| function.call1(&arguments);
+    guarded(&mut || function.call1(&arguments))
+}
+
+/// Passes an exception that cannot be raised to `sys.unraisablehook`, which usually prints it.
+pub(crate) fn report_unraisable(py: Python<'_>, error: PyErr, source: Option<&Bound<'_, PyAny>>) {
+    let mut error = Some(error);
+    #[expect(clippy::disallowed_methods, reason = "this is the guarded call")]
+    guarded(&mut || error.take().expect("it is called once").write_unraisable(py, source));
+}
+
+/// Runs a call into Python. If the interpreter ends this thread meanwhile, the thread is parked instead.
+fn guarded<T>(call: &mut dyn FnMut() -> T) -> T {
+    // PyO3 declares that Python never unwinds. An optimiser that saw this call would remove the guard.
     let guard = ParkOnThreadExit;
     let result = std::hint::black_box(call)();
     std::mem::forget(guard);

@@ -20,7 +20,7 @@ use tokio::time::sleep;
 use crate::background::Running;
 use crate::blocking_calls::{Options, closed, is_exiting};
 use crate::interpreter_access;
-use crate::interpreter_exit::{call_python, call_python_method};
+use crate::interpreter_exit::{call_python, call_python_method, report_unraisable};
 
 /// What Python calls when a lease is lost. Its argument says whether the node or client was closed.
 type LossCallback = Arc<Mutex<Option<Py<PyAny>>>>;
@@ -196,7 +196,7 @@ impl Drop for LossReport {
             if !is_exiting()
                 && let Err(error) = call_python(&lost, (is_closed,))
             {
-                error.write_unraisable(py, None);
+                report_unraisable(py, error, None);
             }
         };
         // The background thread must not wait for the GIL. Without a thread, the program still sees the loss.

@@ -17,7 +17,7 @@ use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::{Layer, registry};
 
 use crate::interpreter_access;
-use crate::interpreter_exit::call_python_method;
+use crate::interpreter_exit::{call_python_method, report_unraisable};
 
 /// The length of the queue.
 const QUEUE_CAPACITY: usize = 1024;
@@ -84,7 +84,7 @@ fn forward_records(waiting: &Receiver<LogRecord>) {
         let alive = interpreter_access::attach_between_forks(|py| {
             for line in first.into_iter().chain(waiting.try_iter()) {
                 if let Err(error) = deliver(py, &line) {
-                    error.write_unraisable(py, None);
+                    report_unraisable(py, error, None);
                 }
                 if interpreter_access::is_forking() {
                     break;
