@@ -4,14 +4,16 @@ import re
 import signal
 import subprocess
 import time
-from contextlib import suppress
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, suppress
 from functools import partial
 from pathlib import Path
 
 import pytest
 from raft_harness import LONG_REQUEST_TIMEOUT, TIMEOUT, Cluster, MakeCluster, Node, Unreachable, eventually
-from raft_harness.cli import CommandResult, client_command, raft_server, run
+from raft_harness.cli import CommandResult, client_command, raft_server, run, run_client
 from raft_harness.disk_usage import bytes_in
+from raft_harness.http import Http
 from raft_harness.large_writes import put_large, start_with_lasting_leader
 from raft_harness.load import Load
 
@@ -405,3 +407,26 @@ def test_an_outage_with_pending_writes_is_recorded(make_cluster: MakeCluster, tm
     leader.restore_disk_image()
     leader.start().wait_responding()
     eventually(lambda: replay(record(leader, tmp_path / "restarted.raftrec")), "the node records")
+
+
+@pytest.mark.full
+def test_a_download_after_a_gap_replays_or_says_that_the_log_was_compacted(
+    make_cluster: MakeCluster, tmp_path: Path
+) -> None:
+    """Each burst is too large to record, and takes snapshots that replace the log of the last file."""
+    arguments = ["--record-mib", "8", "--snapshot-mib", "1"]
+    node = make_cluster(1, arguments=arguments, env=LONG_REQUEST_TIMEOUT).start()[0]
+
+    def write(_number: int) -> None:
+        with closing(Http(node.host, node.port)) as http:
+            put_large(http).ok()
+
+    for burst in range(4):
+        with ThreadPoolExecutor(12) as pool:
+            list(pool.map(write, range(36)))
+        file = tmp_path / f"{burst}.raftrec"
+        done = run_client(node.address, "record", file)
+        if done.code == 0:
+            replay(file, "--quiet")
+        else:
+            assert "compacted" in done.err

@@ -16,6 +16,7 @@ use crate::system::threads::unblocked;
 const READ_BYTES: usize = 256 << 10;
 
 const COMPACTED: &str = "the log was compacted during the download: try again";
+const OUTDATED: &str = "the log was compacted beyond the recording: try again in a few seconds";
 
 /// A complete recording, read in chunks. It contains everything that was recorded before it was requested.
 #[derive(Debug)]
@@ -42,7 +43,12 @@ impl Recording {
         // If the log continues a snapshot, a replay may skip old pieces. The piece it starts with is not
         // known here, so include the entries that the last piece needs.
         let first = if base.index > LogIndex::ZERO { pieces.back() } else { pieces.front() };
-        let last = first.ok_or(RecordingError::GivenUp)?.base;
+        let first = first.ok_or(RecordingError::GivenUp)?;
+        let last = first.base;
+        if last < base.index || first.snapshot < base.index {
+            // The recorder has had a gap, or has not begun a piece since the last snapshots.
+            return Err(RecordingError::Unreadable(OUTDATED.to_owned()));
+        }
         let snapshot = snapshot.map(|source| (source, 0));
         Ok(Recording { node, snapshot, base, next: LogIndex::ZERO, last, pieces, _permit: permit })
     }

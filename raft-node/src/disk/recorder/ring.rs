@@ -29,6 +29,8 @@ const AFTER_GAP: &str = "-after-gap";
 #[derive(Debug)]
 pub(crate) struct Piece {
     pub(crate) base: LogIndex,
+    /// See [`PieceStart::snapshot`].
+    pub(crate) snapshot: LogIndex,
     pub(crate) content: PieceContent,
 }
 
@@ -47,7 +49,7 @@ pub(crate) enum PieceContent {
 #[derive(Debug)]
 pub(super) enum PieceRing {
     Files(PieceFiles),
-    Memory(VecDeque<(LogIndex, VecDeque<Bytes>)>),
+    Memory(VecDeque<(PieceStart, VecDeque<Bytes>)>),
 }
 
 /// Pieces in a directory, each in a file.
@@ -55,7 +57,7 @@ pub(super) enum PieceRing {
 pub(super) struct PieceFiles {
     directory: PathBuf,
     /// The oldest comes first.
-    kept: VecDeque<(LogIndex, PathBuf)>,
+    kept: VecDeque<(PieceStart, PathBuf)>,
     /// The file of the last piece.
     open: Option<File>,
     begun: u64,
@@ -95,7 +97,7 @@ impl PieceRing {
             }
             (PieceRing::Memory(pieces), start) => {
                 if let Some(start) = start {
-                    pieces.push_back((start.base, VecDeque::new()));
+                    pieces.push_back((start, VecDeque::new()));
                     while pieces.len() > keeps(start) {
                         pieces.pop_front();
                     }
@@ -112,11 +114,12 @@ impl PieceRing {
     pub(super) fn pieces(&self) -> io::Result<VecDeque<Piece>> {
         match self {
             PieceRing::Files(files) => {
-                files.kept.iter().map(|(base, path)| open_piece(*base, path)).collect()
+                files.kept.iter().map(|(start, path)| open_piece(*start, path)).collect()
             }
             PieceRing::Memory(pieces) => {
-                let piece = |(base, parts): &(LogIndex, VecDeque<Bytes>)| Piece {
-                    base: *base,
+                let piece = |(start, parts): &(PieceStart, VecDeque<Bytes>)| Piece {
+                    base: start.base,
+                    snapshot: start.snapshot,
                     content: PieceContent::Memory(parts.clone()),
                 };
                 Ok(pieces.iter().map(piece).collect())
@@ -139,7 +142,7 @@ impl PieceFiles {
         let gap = if start.after_gap { AFTER_GAP } else { "" };
         let path = self.directory.join(format!("piece-{:020}{gap}", self.begun));
         self.open = Some(create_with(OpenOptions::new().append(true).create_new(true), &path)?);
-        self.kept.push_back((start.base, path));
+        self.kept.push_back((start, path));
         Ok(())
     }
 
@@ -154,10 +157,10 @@ impl PieceFiles {
     }
 }
 
-fn open_piece(base: LogIndex, path: &Path) -> io::Result<Piece> {
+fn open_piece(start: PieceStart, path: &Path) -> io::Result<Piece> {
     let file = File::open(path)?;
     let left = file.metadata()?.len();
-    Ok(Piece { base, content: PieceContent::File { file, left } })
+    Ok(Piece { base: start.base, snapshot: start.snapshot, content: PieceContent::File { file, left } })
 }
 
 impl PieceContent {

@@ -21,7 +21,7 @@ use super::ring::{MAX_PIECES, Piece, PieceRing, RecordingSelector, read_pieces};
 use super::{CHECKPOINT_RETRY_DELAY, Recorder, RecordingStore};
 
 fn start(base: u64) -> PieceStart {
-    PieceStart { base: LogIndex(base), after_gap: false }
+    PieceStart { base: LogIndex(base), snapshot: LogIndex::ZERO, after_gap: false }
 }
 
 fn part(start: Option<PieceStart>, bytes: &[u8]) -> PieceBytes<'_> {
@@ -29,7 +29,7 @@ fn part(start: Option<PieceStart>, bytes: &[u8]) -> PieceBytes<'_> {
 }
 
 fn content(piece: Piece) -> (u64, Vec<u8>) {
-    let Piece { base, mut content } = piece;
+    let Piece { base, mut content, .. } = piece;
     let mut bytes = Vec::new();
     while let Some(some) = content.next(if bytes.len() < 100 { 3 } else { 1 << 20 }).unwrap() {
         bytes.extend(some);
@@ -102,7 +102,7 @@ fn both_rings_keep_the_last_pieces() {
             .collect();
         assert_eq!(contents(&ring), kept);
         // A replay cannot get across the gap, so earlier pieces are removed.
-        ring.add(&part(Some(PieceStart { base: LogIndex(20), after_gap: true }), b"new")).unwrap();
+        ring.add(&part(Some(PieceStart { after_gap: true, ..start(20) }), b"new")).unwrap();
         assert_eq!(contents(&ring), [(20, b"new".to_vec())]);
     }
     assert_eq!(on_disk(directory.path(), RecordingSelector::Current), "new");
@@ -191,7 +191,7 @@ fn a_recording_continues_with_a_gap_after_a_failed_write() {
     fs::remove_file(&recording).unwrap();
     until("it may go on", || store.buffer.can_resume());
     assert!(!store.buffer.append(b"c"), "a new piece comes first");
-    store.buffer.start(PieceStart { base: LogIndex(7), after_gap: true }, b"d");
+    store.buffer.start(PieceStart { after_gap: true, ..start(7) }, b"d");
     assert!(store.buffer.append(b"e"));
     drop(writer);
     assert_eq!(on_disk(directory.path(), RecordingSelector::Current), "de");
