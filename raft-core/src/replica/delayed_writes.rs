@@ -3,8 +3,8 @@
 //! Followers with faster disks commit entries that must stay in memory until the leader's own disk has them.
 //! Delaying the commit instead would make lease renewals wait behind all large writes.
 //!
-//! A delayed command is not in the log, and has had no effect. It waits only for a few syncs, because a leader
-//! does not know when the caller of a forwarded command gives up. After a long wait, the command could
+//! A delayed command is not in the log, and has had no effect. It waits only for a few syncs, because a
+//! leader does not know when the caller of a forwarded command gives up. After a long wait, the command could
 //! overwrite that caller's next write. Any command that fits passes the delayed ones.
 
 use alloc::vec::Vec;

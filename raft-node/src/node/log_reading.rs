@@ -55,7 +55,7 @@ impl Node {
         part.ok_or_else(|| self.gone())
     }
 
-    /// Reads entries from the disk, as far as they have the expected terms. Later ones may have been replaced.
+    /// Reads entries from the disk, as far as they have the expected terms. Others have been replaced.
     async fn read_stored(&self, stored: StoredEntries, terms: Vec<Term>) -> io::Result<Vec<Entry>> {
         let Storage::Directory(directory) = &self.config().storage else { return Ok(Vec::new()) };
         let directory = ReadOnlyDir::new(directory);

@@ -55,7 +55,7 @@
 //! | A Value From Nowhere | a client read a value that no client wrote |
 //! | Quiet | after all faults have healed, a removed server causes an election within ten timeouts |
 //! | Removed | by then a removed server that reaches the leader does not know it, or stands for election |
-//! | Core Liveness | connected hosts that could elect a leader do not, or do not follow it, or commit no write |
+//! | Core Liveness | connected hosts could elect a leader, but do not, or then commit no write |
 //! | Liveness | a healed cluster does not converge and serve within 20 s and 20 election timeouts |
 
 pub(crate) mod backward_compatibility;

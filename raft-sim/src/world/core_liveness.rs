@@ -38,7 +38,7 @@ impl World {
         self.network.heal();
     }
 
-    /// Chooses hosts without which the others are still a quorum. Half of the time, it tries the leader first.
+    /// Chooses hosts without which the others are still a quorum. Half of the time, the leader is first.
     fn choose_outsiders(&mut self) -> Vec<usize> {
         let hosts = self.hosts_in_use();
         let mut candidates = Vec::new();
@@ -114,7 +114,7 @@ impl World {
         self.network.cut(directions, 1, 0);
     }
 
-    /// Whether the last committed configuration has a quorum of intact disks without these hosts and one more.
+    /// Whether the committed configuration has a quorum of intact disks without these hosts and one more.
     pub(super) fn has_quorum_without(&self, hosts: &[usize], one_more: usize) -> bool {
         let Some(members) = self.checks.latest_configuration() else { return false };
         let mut remaining = self.hosts_in_use();

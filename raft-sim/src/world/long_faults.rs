@@ -1,6 +1,7 @@
-//! Widens the main run of some seeds. Each partition, pause and outage lasts from a millisecond up to the whole
-//! run, and clients send bursts without waiting for responses. So logs diverge by many entries, and hosts miss
-//! several terms, snapshots and membership changes. The run ends with the check of `core_liveness.rs`.
+//! Widens the main run of some seeds. Each partition, pause and outage lasts from a millisecond up to the
+//! whole run, and clients send bursts without waiting for responses. So logs diverge by many entries, and
+//! hosts miss several terms, snapshots and membership changes. The run ends with the check of
+//! `core_liveness.rs`.
 
 use super::World;
 use crate::fault::Fault;
