@@ -9,7 +9,7 @@ from suite_table import Result, lines, markdown
 SECTIONS = {
     "python": ("pysyncobj", "waitaof"),
     "large-objects": ("python-large", "python-snapshot", "python-pages"),
-    "web": ("queue", "celery", "cache-redis", "cache-database", "cache-hosts", "takeover", "ttl-syncs"),
+    "web": ("queue", "celery", "cache-redis", "cache-hosts", "takeover", "ttl-syncs"),
     "task-sharing": ("celery-hosts", "celery-waits"),
     "greenlets": ("celery-gevent",),
     "channels": ("channels",),
