@@ -136,10 +136,11 @@ def serve_pysyncobj(node_id: str, ports: list[int], has_journal: bool = False, *
         return bool(await error == pysyncobj.FAIL_REASON.SUCCESS)
 
     steps = {"awaited": awaited(call_async), "callbacks": call_with_callbacks}
-    # A call to a dead leader gets no response, so it is retried after a short timeout.
-    return Replica(
-        lambda: counter.add(sync=True, timeout=0.2), lambda: str(counter._getLeader()) == own, steps
-    )
+    # A call to a dead leader gets no response, so it is retried after a short timeout. That must exceed the
+    # duration of a follower's call, which waits for up to three of the leader's periods.
+    timeout = max(0.2, 4 * counter.conf.appendEntriesPeriod)
+    call = partial(counter.add, sync=True, timeout=timeout)
+    return Replica(call, lambda: str(counter._getLeader()) == own, steps)
 
 
 # Our default election timeout, and a quick reconnect.
