@@ -153,7 +153,9 @@ fn filming_does_not_change_a_seed() {
         let mut world = World::of_seed(seed, &options);
         world.attach_timeline(shared_timeline.clone());
         world.run();
-        assert_eq!(world.counts().trace, crate::run(seed, &options).counts.trace);
+        let mut unfilmed = World::of_seed(seed, &options);
+        unfilmed.run();
+        assert_eq!(world.counts().trace, unfilmed.counts().trace);
         assert!(shared_timeline.borrow().now() > Time::ZERO);
     }
 }
