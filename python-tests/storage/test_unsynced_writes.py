@@ -1,8 +1,9 @@
-"""A leader whose disk is behind those of its followers delays or rejects large writes."""
+"""A leader whose disk is behind those of its followers rejects large writes, and nodes and clients retry."""
 
 import base64
-from concurrent.futures import FIRST_COMPLETED, ThreadPoolExecutor, wait
-from contextlib import ExitStack, closing, contextmanager
+import time
+from concurrent.futures import ThreadPoolExecutor, wait
+from contextlib import ExitStack, closing
 
 import pytest
 from raft_harness import LONG_REQUEST_TIMEOUT, TIMEOUT, eventually
@@ -18,9 +19,15 @@ from raft_py import RaftClient, RaftNode
 
 pytestmark = pytest.mark.full
 
-MAX_UNSYNCED_BYTES = 64 << 20
-MAX_DELAYED_BYTES = 16 << 20
+MAX_PENDING_BYTES = 64 << 20
+MAX_RETRIED_WRITES = 4
+PUT = "/etcdserverpb.KV/Put"
 TOO_MANY_REQUESTS = (8, "etcdserver: too many requests")
+# A node retries for a quarter of the timeout.
+SHORT_QUERY = "?timeout_ms=4000"
+SHORT_HEADER = {"grpc-timeout": "4S"}
+
+at_leader_and_follower = pytest.mark.parametrize("at", [1, 2], ids=["leader", "follower"])
 
 
 @pytest.fixture
@@ -29,54 +36,86 @@ def leader(make_cluster):
     return start_with_lasting_leader(cluster)
 
 
+def fill_pending_bytes(leader):
+    """Blocks the leader's disk, and writes until it has no space for another large value."""
+    leader.cluster.wait_stored()
+    leader.set_disk_fault("hang")
+    for _ in range(MAX_PENDING_BYTES // len(LARGE_VALUE)):
+        put_large(leader.http).ok()
+    rejected = put_large(leader.http, query=SHORT_QUERY)
+    assert (rejected.status, rejected.code) == (429, "overloaded")
+
+
+def put_over_grpc(node, key, value, headers=None):
+    with closing(GrpcConnection(node)) as grpc:
+        return grpc.call(PUT, encode({1: key, 2: value}), headers)
+
+
 def put_on_own_connection(node):
     with closing(Http(node.host, node.port)) as http:
         return put_large(http)
 
 
-@contextmanager
-def far_behind(leader):
-    """Blocks the leader's disk, and writes until it can neither append nor delay another large value.
-
-    Afterwards, the disk continues, and the first delayed writes must succeed.
-    """
+def catch_up(leader):
+    """Lets the leader's disk continue, and waits until it accepts large writes again."""
+    leader.clear_disk_fault()
+    eventually(lambda: put_large(leader.http).status == 200, "the leader accepts large writes again")
     leader.cluster.wait_stored()
-    leader.set_disk_fault("hang")
-    for _ in range(MAX_UNSYNCED_BYTES // len(LARGE_VALUE)):
-        put_large(leader.http).ok()
-    count = MAX_DELAYED_BYTES // len(LARGE_VALUE) + 1
-    with ThreadPoolExecutor(count) as pool:
-        try:
-            writes = [pool.submit(put_on_own_connection, leader) for _ in range(count)]
-            (rejected,), delayed = wait(writes, return_when=FIRST_COMPLETED)
-            assert (rejected.result().status, rejected.result().code) == (429, "overloaded")
-            yield
-        finally:
-            leader.clear_disk_fault()
-        statuses = [write.result().status for write in delayed]
-    # A write waits for at most four syncs, and each stores one or two of these values.
-    assert statuses.count(200) >= 4
-    assert set(statuses) <= {200, 429}
 
 
-@pytest.mark.parametrize("at", [1, 2], ids=["leader", "follower"])
+@at_leader_and_follower
 def test_a_loop_of_large_writes_succeeds_while_the_leaders_disk_is_slow(leader, at):
-    leader.cluster.wait_stored()
-    leader.set_disk_fault("hang")
-    fitting = MAX_UNSYNCED_BYTES // len(LARGE_VALUE)
-    for n in range(fitting + 8):
-        if n == fitting:
-            leader.set_disk_fault("slow 500")
-        put_large(leader.cluster[at].http).ok()
+    node = leader.cluster[at]
+    fill_pending_bytes(leader)
+    leader.set_disk_fault("slow 500")
+    for _ in range(4):
+        put_large(node.http).ok()
+        assert put_over_grpc(node, b"k", LARGE_VALUE) == (0, "")
 
 
-def check_only_large_writes_are_rejected(leader, follower):
+@at_leader_and_follower
+def test_a_write_is_rejected_before_its_timeout_and_does_not_overwrite_the_next_one(leader, at):
+    node = leader.cluster[at]
+    fill_pending_bytes(leader)
+    assert put_large(node.http, "http", SHORT_QUERY).code == "overloaded"
+    assert put_over_grpc(node, b"grpc", LARGE_VALUE, SHORT_HEADER) == TOO_MANY_REQUESTS
+    for key in ("http", "grpc"):
+        node.http.set_key(key, "next").ok()
+    catch_up(leader)
+    assert [node.http.get_key(key).ok()["value"] for key in ("http", "grpc")] == ["next", "next"]
+
+
+@at_leader_and_follower
+def test_a_grpc_write_whose_client_has_disconnected_is_not_retried(leader, at):
+    node = leader.cluster[at]
+    fill_pending_bytes(leader)
+    with closing(GrpcConnection(node)) as grpc:
+        grpc.send(grpc.begin(PUT), encode({1: b"abandoned", 2: LARGE_VALUE}), is_last=True)
+        time.sleep(2)  # The client's own timeout, which the node does not know.
+    node.http.set_key("abandoned", "next").ok()
+    catch_up(leader)
+    time.sleep(1)  # Several times the longest pause between retries.
+    assert node.http.get_key("abandoned").ok()["value"] == "next"
+
+
+def test_a_burst_of_large_writes_is_rejected_without_waiting_for_the_disk(leader):
+    fill_pending_bytes(leader)
+    count = MAX_RETRIED_WRITES + 1
+    with ThreadPoolExecutor(count) as pool:
+        writes = [pool.submit(put_on_own_connection, leader) for _ in range(count)]
+        _, retried = wait(writes, timeout=TIMEOUT / 8)
+        assert not retried
+    assert [write.result().code for write in writes] == ["overloaded"] * count
+
+
+def test_only_large_writes_are_rejected_until_the_disk_has_caught_up(leader):
+    follower = leader.cluster[2]
+    fill_pending_bytes(leader)
     for node in (leader, follower):
-        assert put_large(node.http).code == "overloaded"
-        with closing(GrpcConnection(node)) as grpc:
-            assert grpc.call("/etcdserverpb.KV/Put", encode({1: b"k", 2: LARGE_VALUE})) == TOO_MANY_REQUESTS
+        assert put_large(node.http, query=SHORT_QUERY).code == "overloaded"
+        assert put_over_grpc(node, b"k", LARGE_VALUE, SHORT_HEADER) == TOO_MANY_REQUESTS
         value = base64.b64encode(LARGE_VALUE).decode()
-        rejected = node.http.post("/v3/kv/put", {"key": b64("k"), "value": value})
+        rejected = node.http.post("/v3/kv/put", {"key": b64("k"), "value": value}, headers=SHORT_HEADER)
         assert rejected.status == 429
         assert (rejected.json()["code"], rejected.json()["message"]) == TOO_MANY_REQUESTS
 
@@ -87,11 +126,7 @@ def check_only_large_writes_are_rejected(leader, follower):
     learner = {"node_id": "learner", "address": f"127.0.0.1:{free_ports(1)[0]}", "learner": True}
     follower.http.post("/api/members", learner).ok()
 
-
-def test_only_large_writes_are_rejected_until_the_disk_has_caught_up(leader):
-    follower = leader.cluster[2]
-    with far_behind(leader):
-        check_only_large_writes_are_rejected(leader, follower)
+    leader.clear_disk_fault()
     eventually(lambda: put_large(follower.http).status == 200, "the leader accepts large writes again")
 
 
@@ -136,7 +171,7 @@ def test_clients_and_embedded_followers_retry_within_their_timeout(leader):
         c_client = open_c_client(raft, endpoints, stack)
         c_node = join_c_node(raft, endpoints, stack)
         eventually(lambda: list(leader.member_roles().values()) == ["voter"] * 5, "both nodes have joined")
-        stack.enter_context(far_behind(leader))
+        fill_pending_bytes(leader)
 
         writers = {
             "python-client": lambda key: client.set(key, LARGE_VALUE, timeout=TIMEOUT),

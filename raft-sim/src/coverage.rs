@@ -18,10 +18,6 @@ pub struct Coverage {
     pub overwritten_cores: u64,
     /// Those of them in which the paper's rules allowed no election.
     pub excused_cores: u64,
-    /// Commands that waited for their leader's disk.
-    pub delayed_commands: u64,
-    /// Those of them that were appended after a sync.
-    pub resumed_commands: u64,
 }
 
 impl Coverage {
@@ -33,8 +29,6 @@ impl Coverage {
         self.cores += other.cores;
         self.overwritten_cores += other.overwritten_cores;
         self.excused_cores += other.excused_cores;
-        self.delayed_commands += other.delayed_commands;
-        self.resumed_commands += other.resumed_commands;
     }
 }
 
@@ -45,11 +39,10 @@ impl fmt::Display for Coverage {
             "{} runs with long absences, {} with long faults, {} with an overwritten configuration",
             self.absence_runs, self.long_fault_runs, self.overwritten_runs
         )?;
-        writeln!(
+        write!(
             f,
             "{} cores healed alone, {} with an overwritten configuration, {} without a possible election",
             self.cores, self.overwritten_cores, self.excused_cores
-        )?;
-        write!(f, "{} commands waited for a sync, {} resumed", self.delayed_commands, self.resumed_commands)
+        )
     }
 }

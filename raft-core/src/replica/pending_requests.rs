@@ -49,8 +49,6 @@ pub(super) enum RequestKind {
     Uncertain,
     /// A read.
     Read,
-    /// A command that waits for this leader's disk to catch up. It has had no effect.
-    Delayed,
 }
 
 impl PendingRequests {
@@ -196,7 +194,6 @@ impl Replica {
         {
             let refused = match self.clients.get(token).map(|open| open.kind) {
                 Some(RequestKind::Routed | RequestKind::Uncertain) => Refused::Unknown,
-                Some(RequestKind::Delayed) => Refused::Overloaded,
                 Some(RequestKind::Read) if self.consensus.leader().is_some() => Refused::ReadTimeout,
                 _ => Refused::NoLeader,
             };

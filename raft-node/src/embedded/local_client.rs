@@ -11,18 +11,15 @@ use crate::api::error::RequestError;
 use crate::api::metrics::NodeMetrics;
 use crate::failure::{Failure, FailureCode};
 use crate::node::numbered_writes::{NumberedWrite, NumberedWriteError};
+use crate::node::overload_retries::Backoff;
 use crate::node::{
-    Consistency, Key, ListRequest, Node, ReadOptions, WatchRequest, Watcher, WriteOptions, sleep, within,
+    Consistency, Key, ListRequest, Node, ReadOptions, WatchRequest, Watcher, WriteOptions, within,
 };
 use crate::server::endpoints::in_process::InProcessRequest;
-use raft_client::client::with_jitter;
 use raft_client::store::backend::Options;
 
 /// How much longer than its deadline a call waits for the node's own response.
 const DEADLINE_GRACE: Duration = Duration::from_secs(1);
-/// The pause before the first retry of a write that was rejected as overloaded. It doubles with each retry.
-const FIRST_BACKOFF: Duration = Duration::from_millis(10);
-const MAX_BACKOFF: Duration = Duration::from_millis(250);
 /// The number of keys in a page of a listing.
 const KEYS_PER_PAGE: u32 = 10_000;
 
@@ -204,20 +201,16 @@ async fn retry_overloaded<T, F>(
 where
     F: Future<Output = Result<T, Failure>>,
 {
-    let retry_until = deadline - remaining(deadline) / 2;
+    let mut backoff = Backoff::until(deadline - remaining(deadline) / 2);
     let local_rejections = metrics.overloaded.get();
-    let mut backoff = FIRST_BACKOFF;
     loop {
         let failure = match send().await {
             Err(failure) if failure.code == FailureCode::Overloaded => failure,
             done => return done,
         };
-        let left = remaining(retry_until);
-        if left.is_zero() || metrics.overloaded.get() != local_rejections {
+        if metrics.overloaded.get() != local_rejections || !backoff.wait().await {
             return Err(failure);
         }
-        Box::pin(sleep(with_jitter(backoff).min(left))).await;
-        backoff = MAX_BACKOFF.min(2 * backoff);
     }
 }
 

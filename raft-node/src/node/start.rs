@@ -19,6 +19,7 @@ use tokio::sync::{mpsc, watch};
 
 use super::driver::{self, Driver};
 use super::listeners::{Listeners, choose_port};
+use super::overload_retries::RetryLimit;
 use super::snapshots::SnapshotState;
 use super::{
     INBOX_CAPACITY, Lifecycle, LoopLatency, Node, Shared, join, listen_address, members, split_cluster,
@@ -179,6 +180,7 @@ fn start_here(
         ended,
         thread: Mutex::new(None),
         recording_store,
+        retry_limit: RetryLimit::default(),
         snapshots: SnapshotState { in_memory, progress: watch::Sender::new(replica.snapshots()) },
         loop_latency: LoopLatency::new(),
         metrics,
@@ -190,7 +192,7 @@ fn start_here(
         cluster_id: Default::default(),
         saved: watch::Sender::new(false),
     };
-    let node = Node { shared: Arc::new(shared), caller: Caller::Member };
+    let node = Node { shared: Arc::new(shared), caller: Caller::Member, is_for_remote_caller: false };
     let parts =
         ThreadState { node: node.clone(), replica, recorder, disk, completions, inbox, listeners, lifecycle };
     *node.shared.thread.lock() = Some(spawn(runtimes, parts, tasks, end)?);

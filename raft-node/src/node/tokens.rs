@@ -64,7 +64,7 @@ impl Node {
         if is_about_all {
             caller.check_all_keys()?;
         }
-        Ok(self.as_caller(caller))
+        Ok(Node { is_for_remote_caller: true, ..self.as_caller(caller) })
     }
 
     /// Waits until a starting node has the tokens that it had before the restart, if they matter. Operators

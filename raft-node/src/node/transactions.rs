@@ -204,7 +204,7 @@ impl Node {
         let data = self.encode(command)?;
         let outcome = if let Command::Set { value, .. } = command {
             self.check_size("the value", value.len())?;
-            self.commit(data, &options).await?
+            self.commit_with_retries(data, &options).await?
         } else {
             if let Command::Transact(transaction) = command {
                 self.check_operations(transaction)?;
@@ -243,8 +243,8 @@ impl Node {
         let mut first_refusal = None;
         loop {
             let timeout = Some(limit.saturating_sub(started.elapsed()));
-            let too_low = match self.commit(data.clone(), &WriteOptions { timeout, ..options.clone() }).await
-            {
+            let attempt = WriteOptions { timeout, ..options.clone() };
+            let too_low = match self.commit_with_retries(data.clone(), &attempt).await {
                 Err(RequestError::LevelTooLow(too_low)) => too_low,
                 done => return done,
             };

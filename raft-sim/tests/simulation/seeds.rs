@@ -90,7 +90,7 @@ fn some_seed_evicts_entries_during_the_restore_after_a_start() {
 
 #[test]
 #[cfg_attr(debug_assertions, ignore = "takes minutes unless optimised: --profile proof")]
-fn seeds_reach_overwritten_configurations_and_delayed_commands() {
+fn seeds_reach_overwritten_configurations() {
     let mut coverage = Coverage::default();
     for seed in 0..100 {
         assert_eq!(run_with_coverage(seed, &Options::default(), &[], &mut coverage).failure, None, "{seed}");
@@ -99,8 +99,6 @@ fn seeds_reach_overwritten_configurations_and_delayed_commands() {
     assert!(coverage.overwritten_cores >= 10, "{coverage}");
     // A server that wrongly suspends itself would excuse its core.
     assert!(coverage.excused_cores * 20 < coverage.cores, "{coverage}");
-    assert!(coverage.resumed_commands >= 100, "{coverage}");
-    assert!(coverage.delayed_commands > coverage.resumed_commands, "some are rejected: {coverage}");
 }
 
 #[test]
