@@ -56,21 +56,39 @@ fn a_late_read_index_serves_only_the_reads_that_arrived_before_its_request() {
     assert!(matches!(reported(&happens(&mut replica, at(240), read_index(third)), 2), Some(Reply::Found(_))));
 }
 
-#[test]
-fn a_forwarded_command_counts_as_contact_with_a_follower() {
-    for (forwards, role) in [(true, Role::Leader), (false, Role::Follower)] {
-        let mut replica = leading();
-        for now in (325..700).step_by(25) {
-            if forwards {
-                let command = Command { session: None, data: Bytes::new() };
-                let forward = Message::Forward { request: RequestId(now), command };
-                happens(&mut replica, at(now), received("n2", forward));
-            }
-            happens(&mut replica, at(now), Event::Tick);
-        }
-        assert_eq!(replica.consensus().role(), role);
-        assert_eq!(replica.consensus().commit_index(), LogIndex::ZERO, "it acknowledges no entry");
+/// A leader that gets only commands of this size from `n2`, for longer than an election timeout.
+fn after_forwards(mut replica: Replica, bytes: usize) -> Replica {
+    for now in (325..700).step_by(25) {
+        let command = Command { session: None, data: vec![0; bytes].into() };
+        let forward = Message::Forward { request: RequestId(now), command };
+        happens(&mut replica, at(now), received("n2", forward));
+        happens(&mut replica, at(now), Event::Tick);
     }
+    replica
+}
+
+fn leading_with_response() -> Replica {
+    let mut replica = leading();
+    happens(&mut replica, at(300), received("n2", matched(0)));
+    replica
+}
+
+#[test]
+fn commands_that_can_fill_a_link_count_as_contact_with_a_follower() {
+    let replica = after_forwards(leading_with_response(), 2500);
+    assert_eq!(replica.consensus().role(), Role::Leader);
+    assert_eq!(replica.consensus().commit_index(), LogIndex::ZERO, "it acknowledges no entry");
+}
+
+#[test]
+fn a_few_commands_do_not_excuse_a_follower_that_has_stopped_responding() {
+    assert_eq!(after_forwards(leading_with_response(), 100).consensus().role(), Role::Follower);
+}
+
+/// Its disk hangs, so it cannot store the leader's term.
+#[test]
+fn commands_do_not_excuse_a_follower_that_has_never_responded() {
+    assert_eq!(after_forwards(leading(), 2500).consensus().role(), Role::Follower);
 }
 
 #[test]
