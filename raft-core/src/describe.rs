@@ -105,7 +105,7 @@ pub fn notice(notice: &Notice) -> String {
         Notice::SnapshotNotReceived { index, reason } => format!("gives up the snapshot {index}: {reason}"),
         Notice::SnapshotInstalled { index } => format!("installs the snapshot {index}"),
         Notice::FormerMember { peer, .. } => {
-            format!("hears from {peer}, which is not a member and does not know it")
+            format!("hears from {peer}, which is missing from its configuration")
         }
         Notice::Removed { peer } => format!("learns from {peer} that it was removed"),
         Notice::Diverged(divergence) => format!("has a different state at log index {}", divergence.index),
