@@ -97,3 +97,16 @@ def test_calls_work_and_background_threads_are_native(node: RaftNode, order: tup
         done.stderr
     )
     assert len(node.keys("celery/queues/celery/items/")) == 1
+
+
+def test_background_threads_work_at_each_step_of_importing_eventlet() -> None:
+    require_packages("eventlet")
+    program = """
+import sys
+from raft_py._threads import sleep
+
+sys.addaudithook(lambda event, _: event == "exec" and sleep(0))
+import eventlet
+"""
+    done = subprocess.run([sys.executable, "-c", program], capture_output=True, timeout=TIMEOUT, check=False)
+    assert done.returncode == 0, done.stderr
