@@ -6,6 +6,7 @@ The table of node states checks the results of such calls. These tests interrupt
 import asyncio
 import gc
 import time
+from decimal import Decimal
 
 import pytest
 from raft_harness import TIMEOUT
@@ -65,6 +66,27 @@ def test_the_wait_ends_5_seconds_after_the_request_timeout_without_effect(node, 
     other.stop()
     with node:
         assert counter.add() == 2
+
+
+def test_the_wait_accepts_a_request_timeout_that_is_no_float(node, tmp_path):
+    counter = HeldCounter()
+    port = int(node.address.rpartition(":")[2])
+    timeout = Decimal(TIMEOUT)
+    other = RaftNode(
+        "a", port, single=True, data_dir=tmp_path, state_machine=counter, request_timeout=timeout
+    )
+
+    async def call_during_restore():
+        with HeldCounter.held():
+            other.start(timeout=2)
+            call = asyncio.ensure_future(call_async(counter.add))
+            await asyncio.sleep(0.05)
+        return await call
+
+    try:
+        assert asyncio.run(call_during_restore()) == 2
+    finally:
+        other.stop()
 
 
 def test_a_stop_fails_the_waiting_calls_without_effect(node, counter, caplog):
