@@ -14,7 +14,7 @@ from raft_harness import LONG_REQUEST_TIMEOUT, TIMEOUT, Cluster, MakeCluster, No
 from raft_harness.cli import CommandResult, client_command, raft_server, run, run_client
 from raft_harness.disk_usage import bytes_in
 from raft_harness.http import Http
-from raft_harness.large_writes import put_large, start_with_lasting_leader
+from raft_harness.large_writes import LARGE_VALUE, put_large, start_with_lasting_leader
 from raft_harness.load import Load
 
 STATE_HASH_LINE = re.compile(
@@ -294,6 +294,24 @@ def test_a_download_that_a_compaction_breaks_says_so(make_cluster: MakeCluster, 
     assert b"compacted its log during the download: try again" in error
     assert "the log was compacted during the download" in node.log_text()
     assert "shutting down" not in node.log_text()
+
+
+@pytest.mark.full
+def test_a_download_does_not_repeat_the_log_that_its_first_file_has(
+    make_cluster: MakeCluster, tmp_path: Path
+) -> None:
+    node = make_cluster(1, arguments=["--snapshot-mib", "0"], env=LONG_REQUEST_TIMEOUT).start()[0]
+    take_snapshot(node)
+    node.stop()
+    node.start().wait_healthy()
+    for n in range(4):
+        put_large(node.http, f"large/{n}").ok()
+    take_snapshot(node)
+    fill(node, 5, size=100)
+    file = tmp_path / "recording.raftrec"
+    assert run_client(node.address, "record", file).code == 0
+    replay(file, "--quiet")
+    assert 4 < file.stat().st_size / len(LARGE_VALUE) < 5
 
 
 @pytest.mark.full

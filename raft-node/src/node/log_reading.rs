@@ -65,15 +65,18 @@ impl Node {
         Ok(expected.map(|(entry, _)| entry).collect())
     }
 
-    /// Returns the entry before the log's first, and the file of the oldest snapshot that the log continues.
-    pub(crate) async fn beginning(&self) -> Result<(EntryId, Option<SnapshotSource>), RequestError> {
+    /// Returns the entry before the log's first, and the oldest snapshot that the log continues: its index
+    /// and its file.
+    pub(crate) async fn beginning(
+        &self,
+    ) -> Result<(EntryId, Option<(LogIndex, SnapshotSource)>), RequestError> {
         let mut tried = None;
         loop {
             let found = self.request_report(Input::Beginning).await;
             let (base, oldest) = found.ok_or_else(|| self.gone())?;
             let Some(oldest) = oldest else { return Ok((base, None)) };
             if let Some(source) = self.open_snapshot(oldest.index) {
-                return Ok((base, Some(source)));
+                return Ok((base, Some((oldest.index, source))));
             }
             // If the file was just deleted, a newer snapshot has replaced it.
             let last_tried = tried.replace(oldest);

@@ -40,16 +40,17 @@ impl Recording {
         let permit = store.readers.clone().try_acquire_owned().map_err(|_| RecordingError::Busy)?;
         let pieces = blocking(move || store.pieces()).await?;
         let (base, snapshot) = node.beginning().await?;
-        // If the log continues a snapshot, a replay may skip old pieces. The piece it starts with is not
-        // known here, so include the entries that the last piece needs.
-        let first = if base.index > LogIndex::ZERO { pieces.back() } else { pieces.front() };
+        // If the log continues a snapshot, a replay may skip old pieces. Include the entries that the first
+        // piece needs which it cannot skip, or else those for the last piece.
+        let begins = snapshot.as_ref().map_or(base.index, |(index, _)| *index);
+        let first = pieces.iter().find(|piece| begins <= piece.safe_snapshot).or(pieces.back());
         let first = first.ok_or(RecordingError::GivenUp)?;
         let last = first.base;
         if last < base.index || first.snapshot < base.index {
             // The recorder has had a gap, or has not begun a piece since the last snapshots.
             return Err(RecordingError::Unreadable(OUTDATED.to_owned()));
         }
-        let snapshot = snapshot.map(|source| (source, 0));
+        let snapshot = snapshot.map(|(_, source)| (source, 0));
         Ok(Recording { node, snapshot, base, next: LogIndex::ZERO, last, pieces, _permit: permit })
     }
 

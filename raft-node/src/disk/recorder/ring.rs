@@ -31,7 +31,15 @@ pub(crate) struct Piece {
     pub(crate) base: LogIndex,
     /// See [`PieceStart::snapshot`].
     pub(crate) snapshot: LogIndex,
+    /// See [`PieceStart::safe_snapshot`].
+    pub(crate) safe_snapshot: LogIndex,
     pub(crate) content: PieceContent,
+}
+
+impl Piece {
+    fn new(start: PieceStart, content: PieceContent) -> Piece {
+        Piece { base: start.base, snapshot: start.snapshot, safe_snapshot: start.safe_snapshot, content }
+    }
 }
 
 /// The bytes of a piece.
@@ -117,12 +125,8 @@ impl PieceRing {
                 files.kept.iter().map(|(start, path)| open_piece(*start, path)).collect()
             }
             PieceRing::Memory(pieces) => {
-                let piece = |(start, parts): &(PieceStart, VecDeque<Bytes>)| Piece {
-                    base: start.base,
-                    snapshot: start.snapshot,
-                    content: PieceContent::Memory(parts.clone()),
-                };
-                Ok(pieces.iter().map(piece).collect())
+                let copies = pieces.iter().cloned();
+                Ok(copies.map(|(start, parts)| Piece::new(start, PieceContent::Memory(parts))).collect())
             }
         }
     }
@@ -160,7 +164,7 @@ impl PieceFiles {
 fn open_piece(start: PieceStart, path: &Path) -> io::Result<Piece> {
     let file = File::open(path)?;
     let left = file.metadata()?.len();
-    Ok(Piece { base: start.base, snapshot: start.snapshot, content: PieceContent::File { file, left } })
+    Ok(Piece::new(start, PieceContent::File { file, left }))
 }
 
 impl PieceContent {

@@ -21,7 +21,12 @@ use super::ring::{MAX_PIECES, Piece, PieceRing, RecordingSelector, read_pieces};
 use super::{CHECKPOINT_RETRY_DELAY, Recorder, RecordingStore};
 
 fn start(base: u64) -> PieceStart {
-    PieceStart { base: LogIndex(base), snapshot: LogIndex::ZERO, after_gap: false }
+    PieceStart {
+        base: LogIndex(base),
+        snapshot: LogIndex::ZERO,
+        safe_snapshot: LogIndex::ZERO,
+        after_gap: false,
+    }
 }
 
 fn part(start: Option<PieceStart>, bytes: &[u8]) -> PieceBytes<'_> {
