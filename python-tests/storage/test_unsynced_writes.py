@@ -1,9 +1,11 @@
 """A leader whose disk is behind those of its followers rejects large writes, and nodes and clients retry."""
 
 import base64
+import json
 import time
-from concurrent.futures import ThreadPoolExecutor, wait
+from concurrent.futures import FIRST_COMPLETED, ThreadPoolExecutor, wait
 from contextlib import ExitStack, closing
+from http.client import HTTPConnection
 
 import pytest
 from raft_harness import LONG_REQUEST_TIMEOUT, TIMEOUT, eventually
@@ -20,7 +22,7 @@ from raft_py import RaftClient, RaftNode
 pytestmark = pytest.mark.full
 
 MAX_PENDING_BYTES = 64 << 20
-MAX_RETRIED_WRITES = 4
+MAX_HEAVY_WRITES = 4
 PUT = "/etcdserverpb.KV/Put"
 TOO_MANY_REQUESTS = (8, "etcdserver: too many requests")
 # A node retries for a quarter of the timeout.
@@ -98,9 +100,41 @@ def test_a_grpc_write_whose_client_has_disconnected_is_not_retried(leader, at):
     assert node.http.get_key("abandoned").ok()["value"] == "next"
 
 
+@at_leader_and_follower
+def test_an_http_write_whose_client_has_disconnected_is_not_retried(leader, at):
+    node = leader.cluster[at]
+    fill_pending_bytes(leader)
+    etcd_put = json.dumps({"key": b64("gateway"), "value": base64.b64encode(LARGE_VALUE).decode()})
+    for method, path, media_type, body in [
+        ("PUT", "/api/raw/raw", "application/octet-stream", LARGE_VALUE),
+        ("POST", "/v3/kv/put", "application/json", etcd_put),
+    ]:
+        with closing(HTTPConnection(node.host, node.port)) as connection:
+            connection.request(method, path, body, {"content-type": media_type})
+            time.sleep(1)  # The client's own timeout, which the node does not know.
+    for key in ("raw", "gateway"):
+        node.http.set_key(key, "next").ok()
+    catch_up(leader)
+    time.sleep(1)  # Several times the longest pause between retries.
+    assert [node.http.get_key(key).ok().get("value") for key in ("raw", "gateway")] == ["next", "next"]
+
+
+def test_the_one_rejected_write_of_a_burst_is_not_retried(leader):
+    leader.cluster.wait_stored()
+    for node in leader.cluster:
+        node.set_disk_fault("hang")
+    count = MAX_PENDING_BYTES // len(LARGE_VALUE) + 1
+    with ThreadPoolExecutor(count) as pool:
+        writes = [pool.submit(put_on_own_connection, leader) for _ in range(count)]
+        ended, _ = wait(writes, timeout=TIMEOUT / 8, return_when=FIRST_COMPLETED)
+        for node in leader.cluster:
+            node.clear_disk_fault()
+    assert {write.result().code for write in ended} == {"overloaded"}
+
+
 def test_a_burst_of_large_writes_is_rejected_without_waiting_for_the_disk(leader):
     fill_pending_bytes(leader)
-    count = MAX_RETRIED_WRITES + 1
+    count = MAX_HEAVY_WRITES + 1
     with ThreadPoolExecutor(count) as pool:
         writes = [pool.submit(put_on_own_connection, leader) for _ in range(count)]
         _, retried = wait(writes, timeout=TIMEOUT / 8)

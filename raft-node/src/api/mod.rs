@@ -1,6 +1,7 @@
 //! The requests and answers of a node. HTTP, Python, C and the command line share them. The OpenAPI document
 //! describes the answers with the comments here.
 
+pub(crate) mod disconnect;
 pub(crate) mod error;
 pub(crate) mod error_class;
 pub(crate) mod metrics;

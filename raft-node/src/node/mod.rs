@@ -164,7 +164,7 @@ struct Shared {
     cluster_id: OnceLock<ClusterId>,
     /// True once a failed node has saved its recording, or if there is none to save.
     saved: watch::Sender<bool>,
-    retry_limit: overload_retries::RetryLimit,
+    heavy_writes: overload_retries::HeavyWrites,
     /// The sessions of the program that embeds the node.
     local_sessions: Sessions,
     /// The leases that this program holds through the node.

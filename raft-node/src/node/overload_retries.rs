@@ -7,22 +7,26 @@
 //! A write that enters a long queue late times out there, and its outcome is unknown. So the retries are
 //! brief, and a burst of writes gets none.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use raft_client::client::with_jitter;
 use raft_core::replica::Outcome;
-use tokio::sync::Semaphore;
 
 use super::{Node, RequestError, WriteOptions, sleep};
+use crate::api::disconnect::client_may_have_disconnected;
 
 /// The pause before the first retry. It doubles with each retry.
 const FIRST_BACKOFF: Duration = Duration::from_millis(10);
 const MAX_BACKOFF: Duration = Duration::from_millis(250);
 
-/// The most writes that a node retries at a time. More rejected writes are a burst.
-const MAX_RETRIED_WRITES: usize = 4;
+/// A write is heavy if it has this size, or once it has been rejected.
+const LARGE_WRITE_BYTES: usize = 64 << 10;
+
+/// More heavy writes in progress at one node are a burst.
+const MAX_HEAVY_WRITES: usize = 4;
 
 /// The pauses between the attempts of a write.
 pub(crate) struct Backoff {
@@ -47,17 +51,24 @@ impl Backoff {
     }
 }
 
-/// Limits the writes that a node retries.
-#[derive(Debug)]
-pub(super) struct RetryLimit {
-    permits: Semaphore,
-    /// How many rejected writes have got no permit.
+/// Counts the heavy writes that a node has in progress, to detect a burst.
+#[derive(Debug, Default)]
+pub(super) struct HeavyWrites {
+    /// Each write in progress holds a clone.
+    in_progress: Arc<()>,
+    /// How many writes have exceeded [`MAX_HEAVY_WRITES`].
     excess: AtomicU64,
 }
 
-impl Default for RetryLimit {
-    fn default() -> RetryLimit {
-        RetryLimit { permits: Semaphore::new(MAX_RETRIED_WRITES), excess: AtomicU64::new(0) }
+impl HeavyWrites {
+    /// Counts a write until the result is dropped.
+    fn begin(&self) -> Arc<()> {
+        let guard = Arc::clone(&self.in_progress);
+        let count = Arc::strong_count(&guard) - 1;
+        if count > MAX_HEAVY_WRITES {
+            self.excess.fetch_add(1, Ordering::Relaxed);
+        }
+        guard
     }
 }
 
@@ -70,30 +81,30 @@ impl Node {
         options: &WriteOptions,
     ) -> Result<Outcome, RequestError> {
         let began = Instant::now();
-        let local_rejections = self.local_rejections();
+        let excess_before = self.excess_requests();
+        let count_as_heavy = || self.shared.heavy_writes.begin();
+        let guard = (data.len() >= LARGE_WRITE_BYTES).then(count_as_heavy);
         match self.commit(data.clone(), options).await {
             Err(RequestError::Overloaded) if self.is_for_remote_caller => {}
             done => return done,
         }
-        Box::pin(self.retry_commit(&data, options, began, local_rejections)).await
+        let _guard = guard.unwrap_or_else(count_as_heavy);
+        Box::pin(self.retry_commit(&data, options, began, excess_before)).await
     }
 
-    /// Retries a rejected write, unless or until this node's own limits reject any request.
+    /// Retries a rejected write, unless this node has seen a burst since it began, or its client has gone.
     async fn retry_commit(
         &self,
         data: &Bytes,
         options: &WriteOptions,
         began: Instant,
-        local_rejections: u64,
+        excess_before: u64,
     ) -> Result<Outcome, RequestError> {
-        let limit = &self.shared.retry_limit;
-        let Ok(_permit) = limit.permits.try_acquire() else {
-            limit.excess.fetch_add(1, Ordering::Relaxed);
-            return Err(RequestError::Overloaded);
-        };
+        let may_retry = || self.excess_requests() == excess_before && !client_may_have_disconnected();
         let timeout = options.timeout.unwrap_or(self.config().request_timeout);
         let mut backoff = Backoff::until(began + timeout / 4);
-        while self.local_rejections() == local_rejections && backoff.wait().await {
+        // The condition can change during the pause.
+        while may_retry() && backoff.wait().await && may_retry() {
             let left = timeout.saturating_sub(began.elapsed());
             let options = WriteOptions { timeout: Some(left), ..options.clone() };
             match self.commit(data.clone(), &options).await {
@@ -104,8 +115,8 @@ impl Node {
         Err(RequestError::Overloaded)
     }
 
-    /// How many requests have exceeded this node's `max_requests`, or its limit of retried writes.
-    fn local_rejections(&self) -> u64 {
-        self.node_metrics().overloaded.get() + self.shared.retry_limit.excess.load(Ordering::Relaxed)
+    /// How many requests have exceeded this node's `max_requests`, or [`MAX_HEAVY_WRITES`].
+    fn excess_requests(&self) -> u64 {
+        self.node_metrics().overloaded.get() + self.shared.heavy_writes.excess.load(Ordering::Relaxed)
     }
 }

@@ -19,7 +19,7 @@ use tokio::sync::{mpsc, watch};
 
 use super::driver::{self, Driver};
 use super::listeners::{Listeners, choose_port};
-use super::overload_retries::RetryLimit;
+use super::overload_retries::HeavyWrites;
 use super::snapshots::SnapshotState;
 use super::{
     INBOX_CAPACITY, Lifecycle, LoopLatency, Node, Shared, join, listen_address, members, split_cluster,
@@ -180,7 +180,7 @@ fn start_here(
         ended,
         thread: Mutex::new(None),
         recording_store,
-        retry_limit: RetryLimit::default(),
+        heavy_writes: HeavyWrites::default(),
         snapshots: SnapshotState { in_memory, progress: watch::Sender::new(replica.snapshots()) },
         loop_latency: LoopLatency::new(),
         metrics,

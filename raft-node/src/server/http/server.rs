@@ -238,7 +238,9 @@ async fn serve_connection<H: Handler>(
         }
         Ok(read) => {
             let socket = TrackedSocket::new(stream, read, Arc::clone(&connection));
-            let upgrade = serve_http1(socket, &caller, &connection, &mut timer, &*handler, true).await;
+            let flag = socket.disconnect_flag.clone();
+            let upgrade =
+                flag.scope(serve_http1(socket, &caller, &connection, &mut timer, &*handler, true)).await;
             match upgrade {
                 Some(upgrade) if upgrade.is_http2 => {
                     Box::pin(serve_upgraded_http2(upgrade, caller, timer, &*handler)).await;

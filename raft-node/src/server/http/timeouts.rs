@@ -19,6 +19,7 @@ use tokio::time::{Instant, Sleep};
 
 use super::protocol_errors;
 use super::request_limits::{RequestLimits, RequestPart};
+use crate::api::disconnect::DisconnectFlag;
 use crate::network::tls::Stream;
 
 /// How long a new connection may take to send its first byte.
@@ -352,6 +353,7 @@ pub(crate) struct TrackedSocket {
     begins: bool,
     /// Shared with each response until hyper has taken all of it.
     responding: Arc<()>,
+    pub(super) disconnect_flag: DisconnectFlag,
 }
 
 impl TrackedSocket {
@@ -365,6 +367,7 @@ impl TrackedSocket {
             silent: true,
             begins: true,
             responding: Arc::default(),
+            disconnect_flag: DisconnectFlag::default(),
         }
     }
 
@@ -454,9 +457,11 @@ impl Write for TrackedSocket {
         if self.begins && phase != Phase::Working && !ends_with_input {
             return Poll::Ready(Ok(()));
         }
-        Poll::Ready(match self.io.inner().socket().poll_peek(cx, &mut ReadBuf::new(&mut [0])) {
+        let input = self.io.inner().socket().poll_peek(cx, &mut ReadBuf::new(&mut [0]));
+        // Any input may be the end, because with TLS that is a message.
+        self.disconnect_flag.set(input.is_ready());
+        Poll::Ready(match input {
             Poll::Ready(Err(reset)) => Err(reset),
-            // With TLS, the end is a message.
             Poll::Ready(Ok(_)) if ends_with_input => Err(io::ErrorKind::UnexpectedEof.into()),
             _ => Ok(()),
         })
