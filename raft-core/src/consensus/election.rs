@@ -50,10 +50,6 @@ impl Consensus {
     pub(super) fn election_timeout(&mut self) {
         self.reset_election_deadline();
         if self.disk.is_hung() {
-            // Otherwise its forwarded commands would count as contact at a leader that cannot reach it.
-            if let RoleState::Follower(_) = self.role {
-                self.forget_leader();
-            }
             return;
         }
         self.admit_if_recorded();

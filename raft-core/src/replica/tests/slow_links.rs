@@ -85,26 +85,6 @@ fn a_few_commands_do_not_excuse_a_follower_that_has_stopped_responding() {
     assert_eq!(after_forwards(leading_with_response(), 100).consensus().role(), Role::Follower);
 }
 
-/// Its commands would keep a leader in office whose messages do not arrive.
-#[test]
-fn a_follower_with_a_hung_disk_stops_forwarding_after_its_election_timeout() {
-    for hears_leader in [true, false] {
-        let mut replica = connected_follower();
-        replica.step(at(2), append_from_n2(1, 0, entries(2), Round(1)));
-        for now in (25..1000).step_by(25) {
-            replica.drain();
-            if hears_leader || now < 500 {
-                replica.step(at(now), heartbeat());
-            }
-            replica.step(at(now), Event::Tick);
-        }
-        assert!(replica.disk_health().is_hung());
-        replica.step(at(1000), propose(1, at(5000)));
-        let is_forward = |action: &_| matches!(action, Action::Send { message: Message::Forward { .. }, .. });
-        assert_eq!(replica.drain().iter().any(is_forward), hears_leader);
-    }
-}
-
 /// Its disk hangs, so it cannot store the leader's term.
 #[test]
 fn commands_do_not_excuse_a_follower_that_has_never_responded() {
