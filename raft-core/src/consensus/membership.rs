@@ -276,6 +276,7 @@ impl Consensus {
         let RoleState::Leader(leadership) = &mut self.role else { return };
         for (id, _) in leadership.changes.departing.extract_if(.., |_, until| *until <= self.now) {
             leadership.progress.remove(&id);
+            leadership.forwarded_until.remove(&id);
         }
     }
 

@@ -31,6 +31,7 @@ impl Consensus {
         if let RoleState::Leader(leadership) = &mut self.role {
             leadership.quorum_check_at = now + self.timing.heartbeat_interval;
             leadership.applied.clear();
+            leadership.forwarded_until.clear();
             for progress in leadership.progress.values_mut() {
                 progress.last_contact = now;
                 progress.heartbeat_due = now + self.timing.heartbeat_interval;
@@ -144,6 +145,7 @@ fn project_leadership(leadership: &Leadership, names: NodeNumbering<'_>, mut out
         changes: _,
         raise: _,
         applied: _,
+        forwarded_until: _,
         quorum_check_at: _,
     } = leadership;
     (3u8, term_start, round, transfer.is_some()).hash(&mut out);

@@ -42,7 +42,7 @@ pub use self::{ReplayStep as Told, ReplicaPosition as Mark};
 
 /// The version of the recording's format. A replay must also handle each event as the recording program did,
 /// so recordings name the program's version too.
-pub const FORMAT_VERSION: u8 = 11;
+pub const FORMAT_VERSION: u8 = 12;
 
 /// Which server made a recording, and when.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

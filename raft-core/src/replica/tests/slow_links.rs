@@ -57,8 +57,12 @@ fn a_late_read_index_serves_only_the_reads_that_arrived_before_its_request() {
 }
 
 /// A leader that gets only commands of this size from `n2`, for longer than an election timeout.
-fn after_forwards(mut replica: Replica, bytes: usize) -> Replica {
-    for now in (325..700).step_by(25) {
+fn after_forwards(replica: Replica, bytes: usize) -> Replica {
+    after_forwards_until(replica, bytes, 700)
+}
+
+fn after_forwards_until(mut replica: Replica, bytes: usize, until: u64) -> Replica {
+    for now in (325..until).step_by(25) {
         let command = Command { session: None, data: vec![0; bytes].into() };
         let forward = Message::Forward { request: RequestId(now), command };
         happens(&mut replica, at(now), received("n2", forward));
@@ -83,6 +87,15 @@ fn commands_that_can_fill_a_link_count_as_contact_with_a_follower() {
 #[test]
 fn a_few_commands_do_not_excuse_a_follower_that_has_stopped_responding() {
     assert_eq!(after_forwards(leading_with_response(), 100).consensus().role(), Role::Follower);
+}
+
+/// Its disk hangs, and delays every response, while its clients go on writing.
+#[test]
+fn commands_excuse_a_follower_for_at_most_ten_election_timeouts() {
+    for (until, role) in [(3300, Role::Leader), (3700, Role::Follower)] {
+        let replica = after_forwards_until(leading_with_response(), 2500, until);
+        assert_eq!(replica.consensus().role(), role, "at {until} ms");
+    }
 }
 
 /// Its disk hangs, so it cannot store the leader's term.
