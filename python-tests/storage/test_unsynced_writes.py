@@ -2,6 +2,7 @@
 
 import base64
 import json
+import math
 import time
 from concurrent.futures import FIRST_COMPLETED, ThreadPoolExecutor, wait
 from contextlib import ExitStack, closing
@@ -10,13 +11,15 @@ from http.client import HTTPConnection
 import pytest
 from raft_harness import LONG_REQUEST_TIMEOUT, TIMEOUT, eventually
 from raft_harness.cli import run_client
-from raft_harness.disk_faults import FaultyDiskCluster
+from raft_harness.disk_faults import FaultyDiskCluster, FaultyDiskNode
 from raft_harness.embedded_nodes import LIBRARY
 from raft_harness.etcd_api import GrpcConnection, b64, encode
+from raft_harness.high_latency import ProxiedCluster, ProxiedNode
 from raft_harness.http import Http
 from raft_harness.large_writes import LARGE_VALUE, put_large, start_with_lasting_leader
 from raft_harness.libraft import Library
 from raft_harness.ports import free_ports
+from raft_harness.proxy import ThrottlingProxy
 from raft_py import RaftClient, RaftNode
 
 pytestmark = pytest.mark.full
@@ -117,6 +120,28 @@ def test_an_http_write_whose_client_has_disconnected_is_not_retried(leader, at):
     catch_up(leader)
     time.sleep(1)  # Several times the longest pause between retries.
     assert [node.http.get_key(key).ok().get("value") for key in ("raw", "gateway")] == ["next", "next"]
+
+
+class ProxiedFaultyDiskNode(ProxiedNode, FaultyDiskNode):
+    pass
+
+
+class ProxiedFaultyDiskCluster(ProxiedCluster, FaultyDiskCluster):
+    def _make_nodes(self, size):
+        proxies = [ThrottlingProxy(port, math.inf) for port in free_ports(size)]
+        return [ProxiedFaultyDiskNode(self, f"node_{n}", proxy) for n, proxy in enumerate(proxies)]
+
+
+def test_a_write_is_not_retried_if_a_slow_link_would_carry_it_for_too_long(make_cluster):
+    cluster = make_cluster(kind=ProxiedFaultyDiskCluster, env=LONG_REQUEST_TIMEOUT)
+    leader = start_with_lasting_leader(cluster)
+    fill_pending_bytes(leader)
+    seconds_per_attempt = 4
+    leader.proxy.limit(len(LARGE_VALUE) / seconds_per_attempt)
+    began = time.monotonic()
+    # A quarter of this timeout ends during the second attempt.
+    assert put_large(cluster[2].http, query="?timeout_ms=24000").code == "overloaded"
+    assert time.monotonic() - began < 2 * seconds_per_attempt
 
 
 def test_the_one_rejected_write_of_a_burst_is_not_retried(leader):

@@ -102,7 +102,9 @@ impl Node {
     ) -> Result<Outcome, RequestError> {
         let may_retry = || self.excess_requests() == excess_before && !client_may_have_disconnected();
         let timeout = options.timeout.unwrap_or(self.config().request_timeout);
-        let mut backoff = Backoff::until(began + timeout / 4);
+        // On a slow link, a retry takes as long as the first attempt, and must also end within the quarter.
+        let retry_time = (timeout / 4).saturating_sub(began.elapsed());
+        let mut backoff = Backoff::until(began + retry_time);
         // The condition can change during the pause.
         while may_retry() && backoff.wait().await && may_retry() {
             let left = timeout.saturating_sub(began.elapsed());
