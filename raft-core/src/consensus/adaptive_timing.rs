@@ -98,6 +98,11 @@ pub(super) struct Latency {
 }
 
 impl Latency {
+    /// The timing from which `current` was adapted.
+    pub(super) fn configured(&self, current: Timing) -> Timing {
+        self.floor.unwrap_or(current)
+    }
+
     fn round_trip(&self, peer: &NodeId) -> Option<Duration> {
         self.round_trips.get(peer)?.iter().min().copied()
     }

@@ -10,6 +10,7 @@ use crate::types::{LogIndex, NodeId};
 
 /// A server's role, with the state that only this role needs.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[expect(clippy::large_enum_variant, reason = "a server has only one, and a leader uses it for every entry")]
 pub(crate) enum RoleState {
     Follower(FollowerState),
     PreCandidate(Votes),

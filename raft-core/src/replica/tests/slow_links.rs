@@ -98,6 +98,16 @@ fn commands_excuse_a_follower_for_at_most_ten_election_timeouts() {
     }
 }
 
+#[test]
+fn adapted_timeouts_do_not_multiply_the_time_for_which_commands_excuse_a_follower() {
+    let mut replica = leading_with_response();
+    replica.enable_adaptive_timing();
+    happens(&mut replica, at(300), Event::Connected { peer: node("n2") });
+    replica.observe(at(300), Observation::RoundTrip { peer: node("n2"), time: millis(200) });
+    assert_eq!(timeouts(&replica), (600, 1200));
+    assert_eq!(after_forwards_until(replica, 2500, 4600).consensus().role(), Role::Follower);
+}
+
 /// Its disk hangs, so it cannot store the leader's term.
 #[test]
 fn commands_do_not_excuse_a_follower_that_has_never_responded() {
