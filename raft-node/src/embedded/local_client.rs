@@ -84,16 +84,17 @@ impl LocalClient {
         let node = &self.node;
         let local = InProcessRequest::new(request)?;
         let is_read = request.only_reads();
+        // Without the box, an unoptimised build overflows a thread stack of musl's default size.
+        let answer =
+            |consistency, timeout, session| Box::pin(local.answer(node, consistency, timeout, session));
         let result = if local.is_numbered() && !is_read {
-            let attempt = |write: WriteOptions| {
-                local.answer(node, Consistency::default(), write.timeout, write.session)
-            };
+            let attempt = |write: WriteOptions| answer(Consistency::default(), write.timeout, write.session);
             self.write(options, attempt).await?
         } else if is_read {
-            self.read(options, |read| local.answer(node, read.consistency, read.timeout, None)).await?
+            self.read(options, |read| answer(read.consistency, read.timeout, None)).await?
         } else {
             let consistency = options.consistency.unwrap_or_default();
-            let attempt = |write: WriteOptions| local.answer(node, consistency, write.timeout, None);
+            let attempt = |write: WriteOptions| answer(consistency, write.timeout, None);
             self.write_unnumbered(options, FailureCode::OutcomeUnknown, attempt).await?
         };
         String::from_utf8(result).map_err(|error| Failure::new(FailureCode::Failed, error.to_string()))
