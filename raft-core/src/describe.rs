@@ -67,9 +67,9 @@ pub fn message(message: &Message) -> String {
         Message::ReadIndexReply { index, .. } => format!("ReadIndexReply {index:?}"),
         Message::TimeoutNow { term } => format!("TimeoutNow term={term}"),
         Message::Diverged { term, at } => format!("Diverged term={term} at={}", at.index),
-        Message::Unwelcome(HelloRejection::INTRODUCE_AGAIN) => "Unwelcome: introduce yourself again".into(),
-        Message::Unwelcome(reason) => format!("Unwelcome: {reason}"),
-        Message::Backed { message: backed, .. } => self::message(&backed.clone().into()),
+        Message::HelloRejected(HelloRejection::INTRODUCE_AGAIN) => "HelloRejected: introduce yourself again".into(),
+        Message::HelloRejected(reason) => format!("HelloRejected: {reason}"),
+        Message::Durable { message: durable, .. } => self::message(&durable.clone().into()),
         Message::Disks { disks, .. } if let Some(extension) = &disks.extension => format!("{extension:?}"),
         Message::Disks { .. } => "Disks".to_owned(),
         Message::Hello(_) => "Hello".to_owned(),
@@ -90,9 +90,9 @@ pub fn notice(notice: &Notice) -> String {
         Notice::Following { leader, term } => format!("follows {leader} in term {term}"),
         Notice::Admitted => "may vote".to_owned(),
         Notice::Wiped { peer, .. } => format!("learns from {peer} that it has lost its data"),
-        Notice::WentBack { peer } => format!("learns from {peer} that its disk went back in time"),
+        Notice::RolledBack { peer } => format!("learns from {peer} that its disk went back in time"),
         Notice::LevelRaised { level } => format!("runs at cluster version {level}"),
-        Notice::Unwelcome { peer, reason } => format!("has a peer mismatch with {peer}: {reason}"),
+        Notice::HelloRejected { peer, reason } => format!("has a peer mismatch with {peer}: {reason}"),
         Notice::SnapshotTaken { index, bytes } => format!("has a snapshot of {index}, {bytes} bytes"),
         Notice::SnapshotNotTaken { index, reason } => format!("gives up a snapshot of {index}: {reason}"),
         Notice::SnapshotNotSent { peer, reason } => format!("cannot send {peer} a snapshot: {reason}"),
@@ -112,7 +112,7 @@ pub fn notice(notice: &Notice) -> String {
         Notice::DiskHangs { waited } => format!("has had no answer from its disk for {waited:?}"),
         Notice::DiskAnswers { waited } => format!("has its disk's answer after {waited:?}"),
         Notice::DiskFull { reason } => format!("has no room on its disk: {reason}"),
-        Notice::DiskHasRoom => "has room on its disk again".to_owned(),
+        Notice::DiskHasSpace => "has room on its disk again".to_owned(),
         Notice::Failed { reason } => format!("fails: {reason}"),
     }
 }
@@ -134,13 +134,13 @@ pub fn event(event: &Event) -> String {
             format!("called by {from}: {}", message(&Message::AppendEntries(append.clone())))
         }
         Event::Persisted(seq) => format!("the disk has stored batch {}", seq.0),
-        Event::AsideDone { seq, outcome: Ok(_) } => format!("background operation {} is done", seq.0),
-        Event::AsideDone { seq, outcome: Err(error) } => {
+        Event::BackgroundDone { seq, outcome: Ok(_) } => format!("background operation {} is done", seq.0),
+        Event::BackgroundDone { seq, outcome: Err(error) } => {
             format!("background operation {} fails: {error}", seq.0)
         }
         Event::DiskFailed { reason } => format!("the disk fails: {reason}"),
         Event::DiskFull { reason } => format!("the disk is full: {reason}"),
-        Event::DiskHasRoom => "the disk has room again".to_owned(),
+        Event::DiskHasSpace => "the disk has room again".to_owned(),
         Event::Propose { token, command: proposed, .. } => {
             format!("request {}: {}", token.0, command(proposed))
         }
@@ -148,7 +148,7 @@ pub fn event(event: &Event) -> String {
         Event::Administer { token, task, .. } => format!("request {}: {task}", token.0),
         Event::Stop { .. } => "the node is asked to stop".to_owned(),
         Event::MachineHangs => "the state machine hangs".to_owned(),
-        Event::MachineAnswers => "the state machine answers again".to_owned(),
+        Event::MachineResponds => "the state machine answers again".to_owned(),
         Event::PeerObjects { peer, objects } => format!("{peer} has the objects {objects:?}"),
     }
 }
@@ -162,7 +162,7 @@ pub fn action(action: &Action) -> String {
             let flushed = if batch.sync { "" } else { ", not flushed" };
             format!("batch {} goes to the disk{flushed}", batch.seq.0)
         }
-        Action::Aside { seq, op } => format!("background operation {}: {}", seq.0, background_io(op)),
+        Action::Background { seq, op } => format!("background operation {}: {}", seq.0, background_io(op)),
         Action::Answer { token, reply } => match reply {
             Reply::Done(outcome) => format!("request {} is done at {}", token.0, outcome.index),
             Reply::Found(_) => format!("request {} has its answer", token.0),
@@ -210,7 +210,7 @@ mod tests {
             ),
         ];
         for (op, expected) in ops {
-            let description = action(&Action::Aside { seq: BackgroundSeq(4), op });
+            let description = action(&Action::Background { seq: BackgroundSeq(4), op });
             assert_eq!(description, format!("background operation 4: {expected}"));
         }
     }

@@ -52,7 +52,7 @@ pub enum Notice {
     },
     /// This server's disk was rolled back: a peer knows of frames that are missing here. The server does not
     /// participate in the cluster until it has been admitted again, like one that lost its disk.
-    WentBack {
+    RolledBack {
         /// The peer.
         peer: NodeId,
     },
@@ -62,7 +62,7 @@ pub enum Notice {
         level: Level,
     },
     /// This server and a peer do not accept each other, for another reason.
-    Unwelcome {
+    HelloRejected {
         /// The peer.
         peer: NodeId,
         /// The reason, as a message for the operator.
@@ -153,7 +153,7 @@ pub enum Notice {
         reason: String,
     },
     /// The disk has space again.
-    DiskHasRoom,
+    DiskHasSpace,
     /// The replica cannot continue.
     Failed {
         /// The reason.

@@ -127,7 +127,7 @@ pub struct DiskRecord {
     /// The latest known run.
     pub run: Run,
     /// Whether the disk was rolled back. This stays true until the member has a new incarnation.
-    pub went_back: bool,
+    pub rolled_back: bool,
 }
 
 /// What a server knows about the disks of the cluster's members.
@@ -184,12 +184,12 @@ impl DiskRecords {
             return true;
         };
         let before = *known;
-        known.went_back |= record.went_back;
+        known.rolled_back |= record.rolled_back;
         match record.run.order_to(&known.run) {
             RunOrder::Same if record.run.durable < known.run.durable => {}
             RunOrder::Same | RunOrder::Later => known.run = record.run,
             RunOrder::Earlier => {}
-            RunOrder::Overlapping => known.went_back = true,
+            RunOrder::Overlapping => known.rolled_back = true,
         }
         *known != before
     }
@@ -209,7 +209,7 @@ mod tests {
     }
 
     fn record(incarnation: u64, run: Run) -> DiskRecord {
-        DiskRecord { incarnation: Incarnation(incarnation), run, went_back: false }
+        DiskRecord { incarnation: Incarnation(incarnation), run, rolled_back: false }
     }
 
     #[test]
@@ -235,13 +235,13 @@ mod tests {
             for run in order {
                 records.note(&id, record(1, run));
             }
-            assert!(records.of(&id).unwrap().went_back);
+            assert!(records.of(&id).unwrap().rolled_back);
         }
         let mut records = DiskRecords::default();
         for run in [run(1, 4, 9), run(2, 4, 4)] {
             records.note(&id, record(1, run));
         }
-        assert!(!records.of(&id).unwrap().went_back);
+        assert!(!records.of(&id).unwrap().rolled_back);
     }
 
     #[test]
@@ -254,10 +254,10 @@ mod tests {
         assert!(records.note(&id, record(1, run(2, 9, 14))));
         assert_eq!(records.of(&id), Some(&record(1, run(2, 9, 14))));
         assert!(records.note(&id, record(1, run(3, 13, 13))), "a frame is missing");
-        assert!(records.of(&id).unwrap().went_back);
-        assert!(!records.note(&id, record(1, run(4, 99, 99))) || records.of(&id).unwrap().went_back);
+        assert!(records.of(&id).unwrap().rolled_back);
+        assert!(!records.note(&id, record(1, run(4, 99, 99))) || records.of(&id).unwrap().rolled_back);
         assert!(records.note(&id, record(2, run(5, 0, 0))), "a new disk");
-        assert!(!records.of(&id).unwrap().went_back);
+        assert!(!records.of(&id).unwrap().rolled_back);
     }
 
     /// `written(run(..), [(1, 0), (2, 4)])`: run 1 wrote the frames from 1 on, and run 2 those from 5 on.

@@ -111,7 +111,7 @@ fn program_advice(node_id: &NodeId, address: &str, directory: &Path, objects: &[
     arguments.push(format!("data_dir={}", json!(directory.to_string_lossy())));
     // Each object appears as a variable that is named after it.
     let variable = |object: &Address| object.name().to_lowercase().replace(['.', '-'], "_");
-    let (default_object, shared): (Vec<_>, Vec<_>) = objects.iter().partition(|object| object.is_founding());
+    let (default_object, shared): (Vec<_>, Vec<_>) = objects.iter().partition(|object| object.is_default());
     arguments.extend(default_object.into_iter().map(|object| format!("state_machine={}", variable(object))));
     if !shared.is_empty() {
         let entry = |object: &Address| format!(r#""{}": {}"#, object.name(), variable(object));

@@ -23,7 +23,7 @@ const KEY_CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 const INTERVAL_UNIT: Duration = Duration::from_nanos(2_500_000_000 >> 14);
 
 /// Renews and revokes leases in the cluster.
-pub trait Keep: Send + Sync + 'static {
+pub trait LeaseBackend: Send + Sync + 'static {
     /// Renews a lease. Waits for the cluster for `limit` at most. Fails with `LeaseNotFound` if no later
     /// attempt can succeed.
     fn keep(&self, lease: u64, limit: Duration) -> impl Future<Output = Result<(), Failure>> + Send;
@@ -40,7 +40,7 @@ pub trait Keep: Send + Sync + 'static {
 
 /// A lease that is being kept alive, with its local expiry time.
 #[derive(Debug)]
-pub struct Kept {
+pub struct LeaseState {
     id: u64,
     ttl: Duration,
     state: Mutex<LeaseState>,
@@ -51,7 +51,7 @@ pub struct Kept {
 }
 
 // `SetOnce` lacks the marker, but a panic cannot leave it half set.
-impl std::panic::RefUnwindSafe for Kept {}
+impl std::panic::RefUnwindSafe for LeaseState {}
 
 #[derive(Debug)]
 struct LeaseState {
@@ -82,13 +82,13 @@ impl LeaseState {
     }
 }
 
-impl Kept {
+impl LeaseState {
     /// Describes a lease that the program began to request this long ago.
     #[must_use]
-    pub fn new(id: u64, ttl: Duration, ago: Duration) -> Kept {
+    pub fn new(id: u64, ttl: Duration, ago: Duration) -> LeaseState {
         let until = (now() + ttl).saturating_sub(ago);
         let state = Mutex::new(LeaseState { until, is_relied_on: false, end: None });
-        Kept {
+        LeaseState {
             id,
             ttl,
             state,
@@ -138,7 +138,7 @@ impl Kept {
         lasts
     }
 
-    /// As [`Kept::rely`], but also returns false while too little time is left for a renewal. A lock that was
+    /// As [`LeaseState::rely`], but also returns false while too little time is left for a renewal. A lock that was
     /// acquired then would be lost at once.
     #[doc(hidden)]
     pub fn rely_if_renewable(&self) -> bool {
@@ -207,7 +207,7 @@ impl Kept {
     }
 
     /// Renews the lease at this interval or more often, until it ends. Dropping the future loses it.
-    pub async fn keep(&self, cluster: &impl Keep, interval: Duration) {
+    pub async fn keep(&self, cluster: &impl LeaseBackend, interval: Duration) {
         let _over = CallOnDrop(Some(|| _ = self.lose()));
         tokio::select! {
             () = self.renew(cluster, interval) => {}
@@ -215,7 +215,7 @@ impl Kept {
         }
     }
 
-    async fn key_lost(&self, cluster: &impl Keep, interval: Duration) {
+    async fn key_lost(&self, cluster: &impl LeaseBackend, interval: Duration) {
         loop {
             sleep(interval).await;
             // Not earlier, so that an uncontended lock does not wake this task.
@@ -229,7 +229,7 @@ impl Kept {
         }
     }
 
-    async fn renew(&self, cluster: &impl Keep, interval: Duration) {
+    async fn renew(&self, cluster: &impl LeaseBackend, interval: Duration) {
         // After a slow grant, the next tick may be too late.
         let mut pause =
             if self.left() < self.ttl / 2 { Duration::ZERO } else { until_next_tick(now(), interval) };
@@ -297,7 +297,7 @@ mod tests {
 
     #[test]
     fn a_lease_that_is_about_to_expire_is_not_relied_on() {
-        let requested = |ago| Kept::new(1, Duration::from_secs(1000), Duration::from_secs(ago));
+        let requested = |ago| LeaseState::new(1, Duration::from_secs(1000), Duration::from_secs(ago));
         assert!(requested(600).rely_if_renewable());
         let late = requested(900);
         assert!(!late.rely_if_renewable() && !late.is_relied_on());

@@ -12,7 +12,7 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::batch::RenewalBatcher;
-use super::keep_alive::Kept;
+use super::keep_alive::LeaseState;
 use crate::failure::{Failure, FailureCode};
 
 /// How long a shutdown waits for the cluster to revoke its leases.
@@ -47,7 +47,7 @@ struct State {
 /// A lease that may exist in the cluster.
 #[derive(Debug)]
 pub struct Registration {
-    pub kept: Kept,
+    pub kept: LeaseState,
     /// The number of attempts to revoke it.
     attempts: AtomicU64,
     is_revoked: AtomicBool,
@@ -91,7 +91,7 @@ impl Registration {
 }
 
 impl LeaseRegistry {
-    pub(crate) fn register(&self, kept: Kept) -> Result<Arc<Registration>, Failure> {
+    pub(crate) fn register(&self, kept: LeaseState) -> Result<Arc<Registration>, Failure> {
         let mut state = self.state.lock();
         if state.is_closed {
             return Err(Failure::new(FailureCode::ShuttingDown, "the node was stopped"));

@@ -12,7 +12,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::client::session::random_number;
 use crate::failure::{Failure, FailureCode};
-use crate::leases::keep_alive::{CallOnDrop, Kept};
+use crate::leases::keep_alive::{CallOnDrop, LeaseState};
 use crate::leases::{REVOKE_TIMEOUT, Registration};
 use crate::store::{Compare, Comparison, LeaseId, Op, Revision, Store, millis};
 use crate::system::background::ActiveRuntime;
@@ -63,11 +63,11 @@ impl Lease {
         // The cluster would choose a log index, which a new cluster at the same address gives to another
         // lease. Every JSON parser can represent 53 bits.
         let id = (random_number()? >> 12) | (1 << 52);
-        let kept = Kept::new(id, Duration::from_millis(millis(ttl)?), Duration::ZERO);
+        let kept = LeaseState::new(id, Duration::from_millis(millis(ttl)?), Duration::ZERO);
         Lease::register_kept(store, kept, lock_name)
     }
 
-    fn register_kept(store: &Store, kept: Kept, lock_name: Option<&str>) -> Result<Lease, Failure> {
+    fn register_kept(store: &Store, kept: LeaseState, lock_name: Option<&str>) -> Result<Lease, Failure> {
         let shared = Shared {
             runtime: store.background()?,
             registration: store.backend.lease_registry().register(kept)?,
@@ -93,7 +93,7 @@ impl Lease {
     /// binding that calls this reports losses itself.
     #[doc(hidden)]
     pub fn adopt(store: &Store, id: LeaseId, ttl: Duration, age: Duration) -> Result<Lease, Failure> {
-        let lease = Lease::register_kept(store, Kept::new(id.0, ttl, age), None)?;
+        let lease = Lease::register_kept(store, LeaseState::new(id.0, ttl, age), None)?;
         *lease.shared.is_loss_logged.lock() = true;
         let shared = Arc::clone(&lease.shared);
         lease.shared.runtime.spawn(async move {
@@ -158,7 +158,7 @@ impl Lease {
         Arc::clone(&self.shared.registration)
     }
 
-    pub(super) fn kept(&self) -> &Kept {
+    pub(super) fn kept(&self) -> &LeaseState {
         &self.shared.registration.kept
     }
 

@@ -7,7 +7,7 @@ use tokio::time::timeout;
 use super::{Consistency, LeaseId, LeaseInfo, Range, Store};
 use crate::api::protocol::{MAX_LEASE, MAX_LEASES_PER_PAGE};
 use crate::failure::{Failure, FailureCode};
-use crate::leases::keep_alive::Keep;
+use crate::leases::keep_alive::LeaseBackend;
 use crate::leases::{REVOKE_TIMEOUT, Revocations};
 use crate::system::background::ActiveRuntime;
 
@@ -125,7 +125,7 @@ impl Store {
 }
 
 #[doc(hidden)]
-impl Keep for Store {
+impl LeaseBackend for Store {
     async fn keep(&self, lease: u64, limit: Duration) -> Result<(), Failure> {
         // The request times out first, so that a client notices an unresponsive endpoint.
         let store = self.with_timeout(limit - limit / 10);

@@ -64,7 +64,7 @@ pub enum Observation {
         /// The log index of the snapshot.
         index: crate::types::LogIndex,
     },
-    /// The log cannot grow until `Event::DiskHasRoom`. Supersedes `Event::DiskFull`, which has no typed
+    /// The log cannot grow until `Event::DiskHasSpace`. Supersedes `Event::DiskFull`, which has no typed
     /// cause.
     DiskFault {
         /// The cause.

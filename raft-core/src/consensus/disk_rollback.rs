@@ -74,13 +74,13 @@ impl Consensus {
     /// Whether a member's disk was rolled back, and the member has no new incarnation yet.
     #[must_use]
     pub fn is_gone_back(&self, id: &NodeId) -> bool {
-        self.disks.known.of(id).is_some_and(|known| known.went_back)
+        self.disks.known.of(id).is_some_and(|known| known.rolled_back)
     }
 
     /// Returns the durable positions of all members, including this server's.
     pub(super) fn all_disks(&self) -> DiskRecords {
         let mut all = self.disks.known.clone();
-        let own = DiskRecord { incarnation: self.incarnation, run: self.disks.own, went_back: false };
+        let own = DiskRecord { incarnation: self.incarnation, run: self.disks.own, rolled_back: false };
         all.note(&self.id, own);
         all
     }
@@ -94,13 +94,13 @@ impl Consensus {
 
     /// Adds this server's durable position.
     #[inline]
-    pub(crate) fn backed(&self, message: Message) -> Message {
+    pub(crate) fn with_run(&self, message: Message) -> Message {
         match message {
             Message::VoteReply(reply) if reply.refusal.is_none() && !reply.pre_vote => {
                 let disks = self.disks.known.clone();
-                Message::Backed { run: self.disks.own, message: DurableMessage::Vote { reply, disks } }
+                Message::Durable { run: self.disks.own, message: DurableMessage::Vote { reply, disks } }
             }
-            message => message.backed_by(self.disks.own),
+            message => message.into_durable(self.disks.own),
         }
     }
 
@@ -193,13 +193,13 @@ impl Consensus {
     ) -> bool {
         others.iter().filter(|(id, _)| *id != from).for_each(|(id, disk)| self.note_disk(id, *disk));
         let has_changed =
-            self.disks.known.note(from, DiskRecord { incarnation, run: *run, went_back: false });
+            self.disks.known.note(from, DiskRecord { incarnation, run: *run, rolled_back: false });
         self.disks.has_changed |= has_changed;
         // A leader stores it only when it broadcasts it, because each acknowledgement changes it.
         self.disks.is_unstored |= has_changed && !matches!(self.role, RoleState::Leader(_));
         // A process that has stored nothing since its disk was rolled back looks like an earlier one, from
         // before the lost writes. So only the latest known process counts.
-        let is_latest = |known: &DiskRecord| !known.went_back && known.run.id == run.id;
+        let is_latest = |known: &DiskRecord| !known.rolled_back && known.run.id == run.id;
         let counts = self.disks.known.of(from).is_some_and(is_latest);
         if !counts {
             self.share_disks_with(from);
@@ -228,7 +228,7 @@ impl Consensus {
         for (id, disk) in disks.iter() {
             if *id == self.id {
                 let is_own = disk.incarnation == self.incarnation;
-                if is_own && (disk.went_back || self.disks.own.lacks(&disk.run)) {
+                if is_own && (disk.rolled_back || self.disks.own.lacks(&disk.run)) {
                     self.handle_disk_rollback(from, level);
                 }
             } else if is_member {
@@ -300,8 +300,8 @@ impl Consensus {
     /// the cluster admits it again.
     fn handle_disk_rollback(&mut self, reported_by: &NodeId, level: Level) {
         if !self.admission.is_suspended() {
-            self.suspend(reported_by, SuspensionReason::WentBack);
-            self.notify(Notice::WentBack { peer: reported_by.clone() });
+            self.suspend(reported_by, SuspensionReason::RolledBack);
+            self.notify(Notice::RolledBack { peer: reported_by.clone() });
         }
         // The log may have been rolled back to a time before the level was raised, so record the level again.
         self.level_known(level);

@@ -34,7 +34,7 @@ impl HistoryRecord {
     /// Returns the cause of a role change or disk event. `None` if its reason has no [`EventCause`].
     #[must_use]
     pub fn cause(&self) -> Option<EventCause> {
-        match &self.happening {
+        match &self.event {
             HistoryEvent::DiskFull { reason } => (DiskFault::of_released_reason(reason)
                 == DiskFault::DirectoryGone)
                 .then_some(EventCause::DataGone),
@@ -66,13 +66,13 @@ impl Serialize for HistoryRecord {
             count: u64,
             first_us: u64,
             #[serde(flatten)]
-            happening: &'a HistoryEvent,
+            event: &'a HistoryEvent,
             #[serde(skip_serializing_if = "Option::is_none")]
             cause: Option<EventCause>,
         }
 
-        let HistoryRecord { id, seq, at_us, term, count, first_us, ref happening } = *self;
-        RecordWithCause { id, seq, at_us, term, count, first_us, happening, cause: self.cause() }
+        let HistoryRecord { id, seq, at_us, term, count, first_us, ref event } = *self;
+        RecordWithCause { id, seq, at_us, term, count, first_us, event, cause: self.cause() }
             .serialize(serializer)
     }
 }
@@ -83,8 +83,8 @@ mod tests {
     use crate::notice::Role;
     use crate::types::LogIndex;
 
-    fn cause_of(happening: HistoryEvent) -> Option<EventCause> {
-        HistoryRecord { id: 1, seq: 1, at_us: 0, term: Term(1), count: 1, first_us: 0, happening }.cause()
+    fn cause_of(event: HistoryEvent) -> Option<EventCause> {
+        HistoryRecord { id: 1, seq: 1, at_us: 0, term: Term(1), count: 1, first_us: 0, event }.cause()
     }
 
     /// The texts are literals, because released nodes keep sending them even if the constants change.

@@ -27,7 +27,7 @@ pub struct HistoryRecord {
     pub first_us: u64,
     /// The event, or the last of its repeats.
     #[serde(flatten)]
-    pub happening: HistoryEvent,
+    pub event: HistoryEvent,
 }
 
 /// A heartbeat, or a message with entries, which has the same effect.
@@ -132,7 +132,8 @@ pub enum HistoryEvent {
     /// The disk has no space for the log.
     DiskFull { reason: String },
     /// The disk has space again.
-    DiskHasRoom,
+    #[serde(rename = "disk_has_room")]
+    DiskHasSpace,
     /// The disk has not answered since `since_us`.
     DiskHangs { since_us: u64 },
     /// The disk answers again.
@@ -142,7 +143,8 @@ pub enum HistoryEvent {
     /// A peer knows this server with another data directory.
     Wiped { peer: NodeId },
     /// A peer knows of writes that this server's disk no longer has.
-    WentBack { peer: NodeId },
+    #[serde(rename = "went_back")]
+    RolledBack { peer: NodeId },
     /// The server's new data directory may vote.
     Admitted,
     /// A peer came back with another data directory.
@@ -153,7 +155,8 @@ pub enum HistoryEvent {
     /// A peer says that this server is not a member.
     Removed { peer: NodeId },
     /// This server and a peer refuse each other.
-    Unwelcome { peer: NodeId, reason: String },
+    #[serde(rename = "unwelcome")]
+    HelloRejected { peer: NodeId, reason: String },
     /// The cluster runs at a higher level.
     Level { level: Level },
     /// A snapshot that covers the log up to `index` has reached a stage.
@@ -174,11 +177,11 @@ impl HistoryEvent {
     pub(super) fn of_message(peer: &NodeId, sent: bool, message: &Message) -> Option<HistoryEvent> {
         Some(match message {
             Message::RequestVote(request)
-            | Message::Backed { message: DurableMessage::RequestVote(request), .. } => {
+            | Message::Durable { message: DurableMessage::RequestVote(request), .. } => {
                 asked(peer, sent, request)
             }
             Message::VoteReply(reply)
-            | Message::Backed {
+            | Message::Durable {
                 message: DurableMessage::VoteReply(reply) | DurableMessage::Vote { reply, .. },
                 ..
             } => answered(peer, sent, reply),
@@ -194,14 +197,14 @@ impl HistoryEvent {
             Notice::Following { leader, .. } => HistoryEvent::Following { leader },
             Notice::Admitted => HistoryEvent::Admitted,
             Notice::Wiped { peer, .. } => HistoryEvent::Wiped { peer },
-            Notice::WentBack { peer } => HistoryEvent::WentBack { peer },
+            Notice::RolledBack { peer } => HistoryEvent::RolledBack { peer },
             Notice::LevelRaised { level } => HistoryEvent::Level { level },
-            Notice::Unwelcome { peer, reason } => HistoryEvent::Unwelcome { peer, reason },
+            Notice::HelloRejected { peer, reason } => HistoryEvent::HelloRejected { peer, reason },
             Notice::Removed { peer } => HistoryEvent::Removed { peer },
             Notice::DiskHangs { waited } => HistoryEvent::DiskHangs { since_us: since(waited) },
             Notice::DiskAnswers { waited } => HistoryEvent::DiskAnswers { since_us: since(waited) },
             Notice::DiskFull { reason } => HistoryEvent::DiskFull { reason },
-            Notice::DiskHasRoom => HistoryEvent::DiskHasRoom,
+            Notice::DiskHasSpace => HistoryEvent::DiskHasSpace,
             Notice::Failed { reason } => HistoryEvent::Failed { reason },
             other => return of_snapshot(other),
         })

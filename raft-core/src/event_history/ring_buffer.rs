@@ -31,10 +31,10 @@ impl HistoryBuffer {
     }
 
     /// Adds an event. The last repeat always keeps its exact time, because it may be the one that succeeds.
-    pub(super) fn add(&mut self, at_us: u64, term: Term, happening: HistoryEvent) {
+    pub(super) fn add(&mut self, at_us: u64, term: Term, event: HistoryEvent) {
         self.seq += 1;
         let mut note =
-            HistoryRecord { id: self.seq, seq: self.seq, at_us, term, count: 1, first_us: at_us, happening };
+            HistoryRecord { id: self.seq, seq: self.seq, at_us, term, count: 1, first_us: at_us, event };
         if let Some(merged) = self.place_to_merge(&note).and_then(|place| self.notes.remove(place)) {
             note.id = merged.id;
             note.count += merged.count;
@@ -48,7 +48,7 @@ impl HistoryBuffer {
     /// Finds the record into which repeats of this one are merged.
     fn place_to_merge(&self, note: &HistoryRecord) -> Option<usize> {
         let mut repeats = (self.notes.iter().enumerate().rev().take(MERGE_WINDOW))
-            .filter(|(_, other)| other.term == note.term && note.happening.repeats(&other.happening));
+            .filter(|(_, other)| other.term == note.term && note.event.repeats(&other.event));
         let (place, latest) = repeats.next()?;
         if note.at_us.saturating_sub(latest.at_us) > self.repeat_within_us {
             return None;

@@ -122,7 +122,7 @@ impl Cluster {
 
 /// The names of the events' variants.
 fn kinds(notes: &[HistoryRecord]) -> String {
-    let kind = |note: &HistoryRecord| format!("{:?}", note.happening).split(' ').next().unwrap().into();
+    let kind = |note: &HistoryRecord| format!("{:?}", note.event).split(' ').next().unwrap().into();
     notes.iter().map(kind).collect::<Vec<String>>().join(" ")
 }
 
@@ -140,7 +140,7 @@ fn a_partitioned_leader_and_its_successor_record_the_whole_election() {
         kinds(&winner),
         "Heard Role Asked Asked Answered Role Saved Asked Asked Answered Role Committed"
     );
-    let HistoryEvent::Heard { beats, leader } = &winner[0].happening else { panic!() };
+    let HistoryEvent::Heard { beats, leader } = &winner[0].event else { panic!() };
     assert_eq!((beats.len(), leader), (MAX_RECEIVED_HEARTBEATS, &id(old)));
     assert_eq!(beats[7].at_us - beats[6].at_us, 50_000);
     assert!(winner[1].at_us - beats[7].timer_us.unwrap() < 1000, "it stood when its timer ran out");
@@ -149,7 +149,7 @@ fn a_partitioned_leader_and_its_successor_record_the_whole_election() {
     assert_eq!(kinds(&voted), "Asked Answered Asked Heard Saved Answered Following Committed");
 
     let deposed = cluster.report(old, marks[old]);
-    let HistoryEvent::Sent { beats, answered, unconfirmed_us, .. } = &deposed.events[0].happening else {
+    let HistoryEvent::Sent { beats, answered, unconfirmed_us, .. } = &deposed.events[0].event else {
         panic!()
     };
     assert!(beats.iter().filter(|beat| beat.at_us > answered[&id(new)]).count() >= 5, "sent in vain");
@@ -163,7 +163,7 @@ fn a_partitioned_leader_and_its_successor_record_the_whole_election() {
     let index = unconfirmed.index;
     let undone =
         HistoryEvent::Undone { from: index, to: index, of_term: deposed.term, writes: 1, leader: id(new) };
-    assert_eq!(healed.iter().filter(|note| note.happening == undone).count(), 1, "{healed:?}");
+    assert_eq!(healed.iter().filter(|note| note.event == undone).count(), 1, "{healed:?}");
     assert!(!kinds(&cluster.report(old, 0).events).contains("Paused"));
 }
 
@@ -196,7 +196,7 @@ fn a_paused_leader_notices_the_gap_and_an_idle_cluster_notes_nothing() {
     cluster.servers[old].is_paused = false;
     cluster.run(1);
     let first = &cluster.report(old, marks[old]).events[0];
-    let HistoryEvent::Paused { since_us } = first.happening else { panic!("{first:?}") };
+    let HistoryEvent::Paused { since_us } = first.event else { panic!("{first:?}") };
     assert!(paused_us - since_us <= 50_000 && first.at_us == paused_us + 1_001_000, "{first:?}");
 }
 
@@ -215,7 +215,7 @@ fn peers_record_a_crash_and_both_sides_record_a_lost_disk() {
     }
     cluster.run(500);
     let seen = cluster.report(other, mark).events;
-    assert_eq!(seen[0].happening, HistoryEvent::Disconnected { peer: id(old), process_died: true });
+    assert_eq!(seen[0].event, HistoryEvent::Disconnected { peer: id(old), process_died: true });
     assert_eq!((kinds(&seen[1..2]).as_str(), seen[1].at_us), ("Heard", last_us));
 
     cluster.servers[old] = server(old, 2, cluster.now);
@@ -223,7 +223,7 @@ fn peers_record_a_crash_and_both_sides_record_a_lost_disk() {
     cluster.run(500);
     assert!(kinds(&cluster.report(other, mark).events).contains("NewDisk"));
     let own = cluster.report(old, 0).events;
-    assert!(matches!(own[0].happening, HistoryEvent::Started { empty: true, .. }));
+    assert!(matches!(own[0].event, HistoryEvent::Started { empty: true, .. }));
     assert!(kinds(&own).contains("Wiped"), "{own:?}");
 }
 

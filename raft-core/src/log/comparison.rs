@@ -114,7 +114,7 @@ impl Recovered {
             let last = self.writer.last_frame();
             // The run that a start would begin. Any id but the known one will do.
             let next = Run { id: !known.run.id, began: last, durable: last, writers: self.writers };
-            known.went_back || next.lacks(&known.run)
+            known.rolled_back || next.lacks(&known.run)
         })
     }
 

@@ -61,7 +61,7 @@ impl Address {
     ///
     /// # Errors
     /// Unless the name consists of 1 to 64 letters, digits, `.`, `_` and `-`.
-    pub fn founding(name: &str) -> Result<Address, InvalidName> {
+    pub fn default_object(name: &str) -> Result<Address, InvalidName> {
         Ok(Address { is_default: true, ..Address::shared(name)? })
     }
 
@@ -69,7 +69,7 @@ impl Address {
     /// [`Level::SHARED_OBJECTS`](crate::types::Level::SHARED_OBJECTS) on.
     ///
     /// # Errors
-    /// As [`Address::founding`].
+    /// As [`Address::default_object`].
     pub fn shared(name: &str) -> Result<Address, InvalidName> {
         if !is_name(name) {
             return Err(InvalidName(name.into()));
@@ -85,7 +85,7 @@ impl Address {
 
     /// Whether the cluster is bootstrapped with the object.
     #[must_use]
-    pub fn is_founding(&self) -> bool {
+    pub fn is_default(&self) -> bool {
         self.is_default
     }
 
@@ -167,7 +167,7 @@ impl<'a> ObjectIdentity<'a> {
     }
 
     pub(super) fn address(self) -> Option<Address> {
-        if self.is_default { Address::founding(self.name) } else { Address::shared(self.name) }.ok()
+        if self.is_default { Address::default_object(self.name) } else { Address::shared(self.name) }.ok()
     }
 }
 
@@ -232,7 +232,7 @@ impl<'a> ObjectRequest<'a> {
     }
 
     /// Whether it is about the default object.
-    pub(super) fn is_of_founding(self) -> bool {
+    pub(super) fn is_for_default_object(self) -> bool {
         matches!(
             self,
             ObjectRequest::To(None, _) | ObjectRequest::Version(ObjectIdentity { is_default: true, .. })
@@ -254,8 +254,8 @@ pub fn is_for_object(data: &[u8]) -> bool {
 
 /// Whether a command in the log belongs to a default object.
 #[must_use]
-pub fn is_of_founding(command: &[u8]) -> bool {
-    ObjectRequest::decode(command).is_some_and(ObjectRequest::is_of_founding)
+pub fn is_for_default_object(command: &[u8]) -> bool {
+    ObjectRequest::decode(command).is_some_and(ObjectRequest::is_for_default_object)
 }
 
 /// Returns the object and its version, if a command in the log names an object or raises its version.

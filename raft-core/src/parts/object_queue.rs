@@ -91,7 +91,7 @@ impl ObjectQueue {
 
     /// Whether the object is a part of the replicated state, and so of its digests and snapshots.
     pub(crate) fn is_in_use(&self) -> bool {
-        self.address.is_founding() || self.version > 0
+        self.address.is_default() || self.version > 0
     }
 
     /// The index up to which the object has done its work, if the log was dispatched up to `handed_out`.

@@ -466,7 +466,7 @@ impl ReplayState {
     /// send, entries that it read from its disk or compared with a follower's response, or entries up to one
     /// that the recorded follower compared with its log.
     fn misses_for(&self, event: &Event) -> bool {
-        if let Event::AsideDone { .. } = event {
+        if let Event::BackgroundDone { .. } = event {
             return self.replica.pending_readback().is_some_and(|first| self.missing.contains(&first.prev()));
         }
         let Event::Received { message, .. } = event else { return false };
@@ -474,7 +474,7 @@ impl ReplayState {
         match message {
             Message::InstallReply(reply) => leads && self.missing.contains(&reply.snapshot.index),
             Message::AppendReply(reply)
-            | Message::Backed { message: DurableMessage::AppendReply(reply), .. } => {
+            | Message::Durable { message: DurableMessage::AppendReply(reply), .. } => {
                 leads && self.misses_hint(&reply.result)
             }
             Message::AppendEntries(append) => {

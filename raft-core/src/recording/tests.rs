@@ -92,9 +92,9 @@ impl RecordedServer {
                 Action::Disk(batch) => {
                     self.answered.extend(batch.sync.then_some(Event::Persisted(batch.seq)));
                 }
-                Action::Aside { seq, op } => {
+                Action::Background { seq, op } => {
                     let outcome = op.carry_out(&mut self.snapshots);
-                    self.answered.push(Event::AsideDone { seq, outcome });
+                    self.answered.push(Event::BackgroundDone { seq, outcome });
                 }
                 _ => {}
             }

@@ -70,7 +70,7 @@ impl Replica {
         let seq = BackgroundSeq(self.background_io.last.0 + 1);
         self.background_io.last = seq;
         self.background_io.in_flight = Some(purpose);
-        self.actions.push(Action::Aside { seq, op });
+        self.actions.push(Action::Background { seq, op });
     }
 
     /// Handles the outcome of an operation.

@@ -120,7 +120,7 @@ impl Replica {
     pub(super) fn disk_has_space(&mut self) {
         let was_gone = self.consensus.disk.fault.take() == Some(DiskFault::DirectoryGone);
         if self.consensus.disk.full.take().is_some() {
-            self.consensus.notify(Notice::DiskHasRoom);
+            self.consensus.notify(Notice::DiskHasSpace);
             self.snapshots.marks.replace_now(self.now);
         }
         if was_gone {
@@ -272,7 +272,7 @@ mod tests {
         let deadline = replica.now + Duration::from_secs(9);
         replica.step(replica.now, Event::Propose { token: Token(1), deadline, command: command.clone() });
         assert_eq!(settle(&mut replica), [Reply::Refused(Refused::DiskFull)]);
-        replica.step(replica.now, Event::DiskHasRoom);
+        replica.step(replica.now, Event::DiskHasSpace);
         replica.step(replica.now, Event::Propose { token: Token(2), deadline, command });
         assert!(matches!(settle(&mut replica)[..], [Reply::Done(_)]));
     }
@@ -288,7 +288,7 @@ mod tests {
             replica.step(replica.now, Event::Propose { token: Token(1), deadline, command });
             replica.observe(replica.now, Observation::DiskFault { fault, reason: reason.into() });
             assert_eq!(matches!(settle(&mut replica)[..], [Reply::Done(_)]), commits, "{fault:?}");
-            replica.step(replica.now, Event::DiskHasRoom);
+            replica.step(replica.now, Event::DiskHasSpace);
             assert_eq!(matches!(settle(&mut replica)[..], [Reply::Done(_)]), !commits, "{fault:?}");
         }
     }

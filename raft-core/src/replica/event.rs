@@ -66,7 +66,7 @@ pub enum Event {
     /// This batch and all before it are durable. It is one that asked for `sync`.
     Persisted(WriteSeq),
     /// A background operation has succeeded or failed.
-    AsideDone {
+    BackgroundDone {
         /// The operation's number.
         seq: BackgroundSeq,
         /// Its outcome.
@@ -84,7 +84,7 @@ pub enum Event {
         reason: String,
     },
     /// The full disk has space again.
-    DiskHasRoom,
+    DiskHasSpace,
     /// A client sends a command.
     Propose {
         /// Identifies the request.
@@ -124,7 +124,7 @@ pub enum Event {
     /// thread can cause this.
     MachineHangs,
     /// That call has ended.
-    MachineAnswers,
+    MachineResponds,
     /// The peer's process reports its objects, after [`Event::Connected`]. A process that reports nothing has
     /// none.
     PeerObjects {
@@ -166,9 +166,9 @@ pub enum Action {
     },
     /// Write this batch to the disk.
     Disk(DiskBatch),
-    /// Carry out an operation in the background, without delaying any batch. [`Event::AsideDone`] reports its
+    /// Carry out an operation in the background, without delaying any batch. [`Event::BackgroundDone`] reports its
     /// outcome. There is only one at a time.
-    Aside {
+    Background {
         /// The operation's number.
         seq: BackgroundSeq,
         /// The operation.

@@ -120,11 +120,11 @@ impl Replica {
         if object_queue.version == object_queue.latest || object_queue.is_removed {
             return None;
         }
-        if object_queue.address.is_founding() && object_queue.version == 0 {
+        if object_queue.address.is_default() && object_queue.version == 0 {
             // Servers without it cannot be members.
             return Some(1);
         }
-        if !object_queue.address.is_founding()
+        if !object_queue.address.is_default()
             && (self.consensus.level() < Level::SHARED_OBJECTS || !self.has_store())
         {
             return None;

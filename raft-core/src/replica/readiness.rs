@@ -91,7 +91,7 @@ impl Replica {
         let needed = match queue.records {
             _ if self.awaits_stepwise_migrations(queue, target) => Level::STEPWISE_MIGRATIONS,
             Some(_) if queue.version > 0 => Level::OBJECT_MIGRATIONS,
-            _ if queue.address.is_founding() => Level::FIRST,
+            _ if queue.address.is_default() => Level::FIRST,
             _ => Level::SHARED_OBJECTS,
         };
         // A leader raises the level only while all its objects work.

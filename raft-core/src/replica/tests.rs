@@ -240,7 +240,7 @@ fn a_rejection_of_another_incarnation_is_ignored() {
     for (shown, is_wiped) in [(Incarnation(1), true), (Incarnation(99), false)] {
         let mut replica = start(&MEMBERS, RecoveredState { admitted: false, ..stored(&MEMBERS) });
         let reason = HelloRejection::OtherIncarnation { known: Incarnation(7), shown };
-        happens(&mut replica, at(1), received("n2", Message::Unwelcome(reason)));
+        happens(&mut replica, at(1), received("n2", Message::HelloRejected(reason)));
         let admission_state = replica.consensus().admission().standing();
         assert_eq!(matches!(admission_state, AdmissionState::Wiped { .. }), is_wiped, "{admission_state:?}");
     }
@@ -561,7 +561,7 @@ fn a_diverged_replica_reports_the_difference() {
 /// The background operations among these actions.
 fn background_io(actions: &[Action]) -> Vec<(BackgroundSeq, BackgroundOp)> {
     let ops = actions.iter().filter_map(|action| match action {
-        Action::Aside { seq, op } => Some((*seq, op.clone())),
+        Action::Background { seq, op } => Some((*seq, op.clone())),
         _ => None,
     });
     ops.collect()
@@ -572,7 +572,7 @@ fn leftover_files_are_removed_sequentially() {
     let names = ["snapshot-1", "snapshot-2"].map(String::from);
     let leftovers = names.to_vec();
     let mut replica = start(&MEMBERS, RecoveredState { leftovers, ..stored(&MEMBERS) });
-    let done = |seq| Event::AsideDone { seq: BackgroundSeq(seq), outcome: Ok(Bytes::new()) };
+    let done = |seq| Event::BackgroundDone { seq: BackgroundSeq(seq), outcome: Ok(Bytes::new()) };
     let failed =
         Err(BackgroundError { kind: BackgroundErrorKind::Other, reason: "as the test wants".into() });
     let asked = |n: u64| {
@@ -581,7 +581,7 @@ fn leftover_files_are_removed_sequentially() {
     };
     assert_eq!(background_io(&happens(&mut replica, at(0), Event::Tick)), asked(1));
     assert_eq!(background_io(&happens(&mut replica, at(1), done(2))), [], "an answer to something else");
-    let next = happens(&mut replica, at(2), Event::AsideDone { seq: BackgroundSeq(1), outcome: failed });
+    let next = happens(&mut replica, at(2), Event::BackgroundDone { seq: BackgroundSeq(1), outcome: failed });
     assert_eq!(background_io(&next), asked(2), "a failure stops nothing");
     assert_eq!(background_io(&happens(&mut replica, at(3), done(2))), []);
     assert_eq!(replica.failed(), None);

@@ -92,7 +92,7 @@ impl Node {
 }
 
 pub(crate) fn object_address() -> Address {
-    Address::founding("object").expect("a valid name")
+    Address::default_object("object").expect("a valid name")
 }
 
 /// An event that the scenario's output shows.
@@ -293,7 +293,7 @@ impl Cluster {
             let node = self.node(id);
             let background_io = if node.disk_answers { node.disk.finish_background_io() } else { None };
             if let Some((seq, outcome)) = background_io {
-                self.step_without_draining(id, Event::AsideDone { seq, outcome });
+                self.step_without_draining(id, Event::BackgroundDone { seq, outcome });
                 continue;
             }
             let node = self.node(id);
@@ -308,7 +308,7 @@ impl Cluster {
     pub(crate) fn flush_disk(&mut self, id: &NodeId) {
         self.reply_for_disk(id);
         if let Some((seq, outcome)) = self.node(id).disk.finish_background_io() {
-            self.step_without_draining(id, Event::AsideDone { seq, outcome });
+            self.step_without_draining(id, Event::BackgroundDone { seq, outcome });
         }
         self.drain(id);
     }
@@ -316,7 +316,7 @@ impl Cluster {
     /// Makes the server's state machine hang at the next command, or resume.
     pub(crate) fn machine_hangs(&mut self, id: &NodeId, hangs: bool) {
         self.node(id).memory.hang(hangs);
-        self.step(id, if hangs { Event::MachineHangs } else { Event::MachineAnswers });
+        self.step(id, if hangs { Event::MachineHangs } else { Event::MachineResponds });
     }
 
     fn reply_for_disk(&mut self, id: &NodeId) {
@@ -330,7 +330,7 @@ impl Cluster {
         match action {
             Action::Send { to, message } => {
                 let text = match &message {
-                    Message::Backed { message, .. } => &message.clone().into(),
+                    Message::Durable { message, .. } => &message.clone().into(),
                     message => message,
                 };
                 self.invariants.sent(&self.nodes[id], &to, text);
@@ -338,7 +338,7 @@ impl Cluster {
                 self.network.send(id, &to, Packet { incarnation, message });
             }
             Action::Disk(batch) => self.node(id).disk.submit(batch),
-            Action::Aside { seq, op } => self.node(id).disk.submit_aside(seq, op),
+            Action::Background { seq, op } => self.node(id).disk.submit_background(seq, op),
             Action::Answer { token, reply } => {
                 if !self.nodes[id].is_separate {
                     self.invariants.answered(&self.nodes, &reply);

@@ -295,7 +295,7 @@ impl Scenario {
             "disk" if words.at(2)? == "full" => {
                 cluster.step(&id, Event::DiskFull { reason: "no room for a segment".to_owned() });
             }
-            "disk" if words.at(2)? == "roomy" => cluster.step(&id, Event::DiskHasRoom),
+            "disk" if words.at(2)? == "roomy" => cluster.step(&id, Event::DiskHasSpace),
             "disk" => {
                 cluster.node(&id).disk_answers = words.at(2)? == "answers";
                 if cluster.node(&id).disk_answers {

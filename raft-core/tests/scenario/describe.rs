@@ -52,7 +52,7 @@ pub(crate) fn message(message: &Message) -> String {
             "Welcome, as the configuration says".into()
         }
         Message::Welcome { by: IncarnationSource::Introduction, .. } => "Welcome, whoever it is".into(),
-        Message::Unwelcome(_) => raft_core::describe::message(message),
+        Message::HelloRejected(_) => raft_core::describe::message(message),
         Message::RequestVote(request) => request_vote(request),
         Message::VoteReply(reply) => vote_reply(reply),
         Message::AppendEntries(append) => append_entries(append),
@@ -67,13 +67,13 @@ pub(crate) fn message(message: &Message) -> String {
         Message::Administer { task, .. } => format!("Administer {task}"),
         Message::AdministerReply { outcome, .. } => format!("AdministerReply {}", task_outcome(outcome)),
         Message::Diverged { term, at } => format!("Diverged term={term} at={}", at.index),
-        Message::Backed { run, message: backed } => {
-            format!("{} frames={}..{}", self::message(&backed.clone().into()), run.began, run.durable)
+        Message::Durable { run, message: durable } => {
+            format!("{} frames={}..{}", self::message(&durable.clone().into()), run.began, run.durable)
         }
         Message::Disks { level, disks } => {
             let disk = |(id, disk): (&NodeId, &DiskRecord)| {
-                let went_back = if disk.went_back { " went back" } else { "" };
-                format!("{id} {}..{}{went_back}", disk.run.began, disk.run.durable)
+                let rolled_back = if disk.rolled_back { " went back" } else { "" };
+                format!("{id} {}..{}{rolled_back}", disk.run.began, disk.run.durable)
             };
             format!("Disks level={level} {}", disks.iter().map(disk).collect::<Vec<_>>().join(", "))
         }
@@ -279,13 +279,13 @@ fn notice(notice: &Notice) -> String {
         Notice::Following { leader, term } => format!("follows {leader} in term {term}"),
         Notice::Admitted => "is admitted: it may vote".into(),
         Notice::Wiped { peer, .. } => format!("learns from {peer} that its disk was wiped"),
-        Notice::WentBack { peer } => format!("learns from {peer} that its disk went back in time"),
+        Notice::RolledBack { peer } => format!("learns from {peer} that its disk went back in time"),
         Notice::LevelRaised { level } => format!("runs at level {level}"),
         Notice::FormerMember { peer, .. } => {
             format!("hears from {peer}, which is no member and does not know")
         }
         Notice::Removed { peer } => format!("hears from {peer} that it was removed"),
-        Notice::Unwelcome { peer, reason } => {
+        Notice::HelloRejected { peer, reason } => {
             format!("and {peer} have nothing to do with each other: {reason}")
         }
         Notice::SnapshotTaken { index, .. } => format!("has a snapshot of {index}"),
@@ -306,7 +306,7 @@ fn notice(notice: &Notice) -> String {
         Notice::DiskHangs { waited } => format!("has had no answer from its disk for {waited:?}"),
         Notice::DiskAnswers { waited } => format!("has its disk's answer after {waited:?}"),
         Notice::DiskFull { reason } => format!("has no room on its disk: {reason}"),
-        Notice::DiskHasRoom => "has room on its disk again".into(),
+        Notice::DiskHasSpace => "has room on its disk again".into(),
         Notice::Failed { reason } => format!("has failed: {reason}"),
     }
 }

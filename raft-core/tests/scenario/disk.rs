@@ -69,7 +69,7 @@ impl Disk {
         last
     }
 
-    pub(crate) fn submit_aside(&mut self, seq: BackgroundSeq, op: BackgroundOp) {
+    pub(crate) fn submit_background(&mut self, seq: BackgroundSeq, op: BackgroundOp) {
         assert!(self.background_io.is_none(), "one background operation at a time");
         self.background_io = Some((seq, op));
     }

@@ -36,9 +36,9 @@ impl Disk for MemoryDisk {
         (self.completions)(Completion::Persisted(batch.seq));
     }
 
-    fn submit_aside(&self, seq: BackgroundSeq, op: BackgroundOp) {
+    fn submit_background(&self, seq: BackgroundSeq, op: BackgroundOp) {
         let outcome = op.carry_out(&mut self.snapshots.lock());
-        (self.completions)(Completion::Aside { seq, outcome });
+        (self.completions)(Completion::Background { seq, outcome });
     }
 
     fn keeps_log(&self) -> bool {

@@ -47,7 +47,7 @@ pub trait Disk: Send {
     fn submit(&self, batch: DiskBatch);
 
     /// Submits an operation on a snapshot file without waiting. It runs independently of the batches.
-    fn submit_aside(&self, seq: BackgroundSeq, op: BackgroundOp);
+    fn submit_background(&self, seq: BackgroundSeq, op: BackgroundOp);
 
     /// Whether the disk stores batches. If not, each batch is done at once, and need not be submitted.
     fn keeps_log(&self) -> bool {
@@ -62,7 +62,7 @@ pub enum Completion {
     /// durable.
     Persisted(WriteSeq),
     /// An operation on a snapshot file is done or has failed. This does not concern the batches.
-    Aside {
+    Background {
         /// The operation's number.
         seq: BackgroundSeq,
         /// The operation's result.
@@ -73,7 +73,7 @@ pub enum Completion {
     /// Also reported, without `disk_full`, if the log is no longer at its path.
     Full(DiskFailure),
     /// There is enough disk space again, or the log is back at its path.
-    HasRoom,
+    HasSpace,
     /// An operation of a batch failed. The disk does and reports nothing more.
     Failed(DiskFailure),
 }

@@ -31,7 +31,7 @@ pub(super) fn spawn(
             // Report a panic as a failure of this operation. Otherwise the node would wait forever.
             let run = catch_unwind(AssertUnwindSafe(|| worker.execute(&op)));
             let outcome = run.unwrap_or_else(|_| Err(worker.panic_error(&op)));
-            completions(Completion::Aside { seq, outcome });
+            completions(Completion::Background { seq, outcome });
         }
     })
 }
@@ -188,7 +188,7 @@ mod tests {
             self.last += 1;
             self.background_io.give((BackgroundSeq(self.last), op));
             match self.done.recv_timeout(TIMEOUT).expect("an answer") {
-                Completion::Aside { seq, outcome } => {
+                Completion::Background { seq, outcome } => {
                     assert_eq!(seq, BackgroundSeq(self.last));
                     outcome
                 }

@@ -353,7 +353,7 @@ fn a_full_disk_is_reported_early_and_so_is_its_recovery() {
         }
         other => panic!("{other:?}"),
     }
-    assert_eq!(completions.recv_timeout(TIMEOUT), Ok(Completion::HasRoom));
+    assert_eq!(completions.recv_timeout(TIMEOUT), Ok(Completion::HasSpace));
     assert!(root.path().join("reserve").exists() && root.path().join(segment(1)).exists());
 }
 

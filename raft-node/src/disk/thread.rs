@@ -111,7 +111,7 @@ impl Disk for DiskHandle {
         self.queue.changed.notify_one();
     }
 
-    fn submit_aside(&self, seq: BackgroundSeq, op: BackgroundOp) {
+    fn submit_background(&self, seq: BackgroundSeq, op: BackgroundOp) {
         // Cannot fail: the thread ends only after the queue.
         self.background_io.give((seq, op));
     }
@@ -267,7 +267,7 @@ impl LogWriter {
             self.is_gone = gone.is_some();
             // This report replaces that of a full disk.
             self.is_full = false;
-            (self.completions)(gone.map_or(Completion::HasRoom, Completion::Full));
+            (self.completions)(gone.map_or(Completion::HasSpace, Completion::Full));
         }
     }
 
@@ -283,7 +283,7 @@ impl LogWriter {
         } else if space_error.is_none() && (self.has_reserve || self.dir.has_reserve()) {
             self.has_reserve = true;
             if std::mem::take(&mut self.is_full) {
-                (self.completions)(Completion::HasRoom);
+                (self.completions)(Completion::HasSpace);
             }
         } else if is_due {
             match space_error {

@@ -8,7 +8,7 @@ use raft_core::access::machine_command;
 use raft_core::entry::Payload;
 use raft_core::log::{PartlyLoaded, Recovered};
 use raft_core::parts::{
-    self, Address, CompositeMachine, MISSING_OBJECT_ADVICE, MISSING_VERSION_ADVICE, is_of_founding,
+    self, Address, CompositeMachine, MISSING_OBJECT_ADVICE, MISSING_VERSION_ADVICE, is_for_default_object,
     registered_object,
 };
 use raft_core::state_machine::StateMachine;
@@ -93,7 +93,7 @@ impl MachineSet {
         // The snapshot tells, when it is restored.
         let may_be_removed = |address: &Address| {
             let is_missing = self.objects.iter().all(|object| object.name != address.name());
-            is_missing && !address.is_founding() && snapshot_may_cover_removal(found, address)
+            is_missing && !address.is_default() && snapshot_may_cover_removal(found, address)
         };
         let registered = log.entries.iter().filter_map(|entry| match &entry.payload {
             Payload::Command(command) => {
@@ -106,8 +106,8 @@ impl MachineSet {
 
     fn check_supports(&self, address: &Address, version: u32) -> Result<(), String> {
         let name = address.name();
-        match self.objects.iter().find(|it| it.name == name && it.is_default == address.is_founding()) {
-            None if address.is_founding() => Err(format!(
+        match self.objects.iter().find(|it| it.name == name && it.is_default == address.is_default()) {
+            None if address.is_default() => Err(format!(
                 "the log belongs to the state machine {name}, which cannot be renamed or replaced: start the \
                  node with it, or choose another data directory"
             )),
@@ -129,7 +129,7 @@ impl MachineSet {
             Payload::Command(command) => machine_command(&command.data),
             _ => None,
         });
-        let Some(is_own) = first.map(|command| is_of_founding(&command)) else { return Ok(()) };
+        let Some(is_own) = first.map(|command| is_for_default_object(&command)) else { return Ok(()) };
         // Later parts of a log can begin with a command of any part.
         let is_conclusive = log.base.index == LogIndex::ZERO || log.level < Level::SHARED_OBJECTS;
         match self.objects.iter().find(|object| object.is_default) {

@@ -20,7 +20,7 @@ impl SupportedObjects {
     pub(crate) fn of(objects: &RunningObjects) -> SupportedObjects {
         let supported = |object: &RunningObject| (object.name().to_owned(), object.latest);
         // A peer that is behind still requires a removed object.
-        let shared = objects.including_removed().filter(|object| !object.address.is_founding());
+        let shared = objects.including_removed().filter(|object| !object.address.is_default());
         SupportedObjects {
             default_object: objects.default_object().map(supported),
             shared: shared.map(supported).collect(),
@@ -134,7 +134,7 @@ mod tests {
 
     #[test]
     fn nodes_of_one_cluster_have_one_default_object() {
-        let bank = objects(&[Address::founding("bank").unwrap()]);
+        let bank = objects(&[Address::default_object("bank").unwrap()]);
         let check = |ours, theirs| SupportedObjects::parse(theirs, None).check(ours);
         let none = RunningObjects::default();
         assert_eq!(check(&none, None), Ok(()));

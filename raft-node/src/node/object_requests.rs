@@ -503,7 +503,7 @@ fn halt_reason(object: &RunningObject, reason: &str) -> String {
 
 /// Returns the error for a command of an object that the cluster does not run yet.
 fn not_in_use(object: &RunningObject, obstacle: &str) -> RequestError {
-    if object.address.is_founding() {
+    if object.address.is_default() {
         return RequestError::NoLeader { reason: NOT_SENT.to_owned() };
     }
     let running = format!("{} only once all members have it: {obstacle}", object.name());

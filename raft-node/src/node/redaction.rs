@@ -30,7 +30,7 @@ pub(crate) fn redact_problem(code: &str, detail: &mut String, advice: &mut Strin
 /// Redacts the reasons why snapshots have failed.
 pub(crate) fn redact_history(report: &mut Report) {
     for record in &mut report.events {
-        if let HistoryEvent::Snapshot { reason: Some(reason), .. } = &mut record.happening {
+        if let HistoryEvent::Snapshot { reason: Some(reason), .. } = &mut record.event {
             REDACTED.clone_into(reason);
         }
     }

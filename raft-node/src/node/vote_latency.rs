@@ -23,7 +23,7 @@ impl VoteLatencies {
     /// Records that a message is sent.
     pub(super) fn sent(&mut self, message: &Message, now: impl FnOnce() -> Time) {
         if let Message::RequestVote(request)
-        | Message::Backed { message: DurableMessage::RequestVote(request), .. } = message
+        | Message::Durable { message: DurableMessage::RequestVote(request), .. } = message
             && !request.pre_vote
             && self.asked.is_none_or(|(term, _)| term != request.term)
         {
@@ -34,7 +34,7 @@ impl VoteLatencies {
     /// Records that a message has arrived.
     pub(super) fn received(&mut self, from: &NodeId, message: &Message, now: Time) {
         if let Message::VoteReply(reply)
-        | Message::Backed {
+        | Message::Durable {
             message: DurableMessage::VoteReply(reply) | DurableMessage::Vote { reply, .. },
             ..
         } = message

@@ -84,7 +84,7 @@ mod tests {
         let payloads = [
             Payload::Noop,
             Payload::Noop,
-            command(Address::founding("Tickets").unwrap().command(br#"{"seat":1}"#)),
+            command(Address::default_object("Tickets").unwrap().command(br#"{"seat":1}"#)),
             command(Bytes::from_static(b"\xff\x01\x02\0\0\0Tickets")),
         ];
         let entry = |(index, payload)| Entry { index: LogIndex(index), term: Term(3), payload };

@@ -60,7 +60,7 @@ pub(crate) fn can_read_message(message: &Message, level_at: impl Fn(LogIndex) ->
     match message {
         Message::Hello(_)
         | Message::Welcome { .. }
-        | Message::Unwelcome(_)
+        | Message::HelloRejected(_)
         | Message::RequestVote(_)
         | Message::VoteReply(_)
         | Message::AppendReply(_)
@@ -79,7 +79,7 @@ pub(crate) fn can_read_message(message: &Message, level_at: impl Fn(LogIndex) ->
         Message::InstallSnapshot(install) => {
             install.chunk.is_none() || level_at(install.snapshot.index) == Level::FIRST
         }
-        Message::Backed { .. } | Message::Disks { .. } => false,
+        Message::Durable { .. } | Message::Disks { .. } => false,
     }
 }
 

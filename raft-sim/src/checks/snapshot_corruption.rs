@@ -81,9 +81,9 @@ pub(super) fn run_alone(found: Recovered, files: &mut Files, objects: &Objects) 
     loop {
         let mut has_reply = false;
         for action in replica.drain() {
-            if let Action::Aside { seq, op } = action {
+            if let Action::Background { seq, op } = action {
                 let outcome = op.carry_out(files);
-                replica.step(Time::ZERO, Event::AsideDone { seq, outcome });
+                replica.step(Time::ZERO, Event::BackgroundDone { seq, outcome });
                 has_reply = true;
             }
         }

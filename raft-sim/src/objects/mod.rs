@@ -86,7 +86,7 @@ impl Objects {
         let mut records = SeededRng::stream(seed, "outcome records");
         let draw = |(at, name): (usize, &str)| {
             let is_default = has_default && at == 0;
-            let address = if is_default { Address::founding(name) } else { Address::shared(name) };
+            let address = if is_default { Address::default_object(name) } else { Address::shared(name) };
             ObjectPlan {
                 address: address.expect("a valid name"),
                 latest: [1, 1, 2, 4][rng.index(4)],

@@ -110,7 +110,7 @@ fn is_significant(notice: &Notice) -> bool {
         Notice::RoleChanged { .. }
             | Notice::Following { .. }
             | Notice::Wiped { .. }
-            | Notice::WentBack { .. }
+            | Notice::RolledBack { .. }
             | Notice::DiskFull { .. }
             | Notice::DiskHangs { .. }
             | Notice::Failed { .. }

@@ -26,13 +26,13 @@ pub(super) fn describe_notice(id: &NodeId, action: &Action) -> Option<String> {
         }
         Notice::RoleChanged { reason, .. } => format!("{id} becomes a follower: {reason}."),
         Notice::DiskFull { .. } => format!("{id} notices that its disk is full."),
-        Notice::Unwelcome { peer, reason } => {
+        Notice::HelloRejected { peer, reason } => {
             format!("{id} and {peer} reject each other's handshake: {reason}.")
         }
-        Notice::DiskHasRoom => format!("{id} can write to its disk again."),
+        Notice::DiskHasSpace => format!("{id} can write to its disk again."),
         Notice::DiskHangs { waited } => format!("The disk of {id} has not responded for {waited:?}."),
         Notice::DiskAnswers { waited } => format!("The disk of {id} responds after {waited:?}."),
-        Notice::WentBack { peer } => format!("{id} learns from {peer} that its disk was rolled back."),
+        Notice::RolledBack { peer } => format!("{id} learns from {peer} that its disk was rolled back."),
         Notice::LevelRaised { .. } => return None,
         _ => format!("{id} {}.", describe::notice(notice)),
     })
@@ -41,7 +41,7 @@ pub(super) fn describe_notice(id: &NodeId, action: &Action) -> Option<String> {
 /// Describes a message that a server sends. Returns `None` for routine messages.
 pub(super) fn describe_sent(id: &NodeId, to: &NodeId, message: &Message) -> Option<String> {
     Some(match message {
-        Message::Backed { message, .. } => return describe_sent(id, to, &message.clone().into()),
+        Message::Durable { message, .. } => return describe_sent(id, to, &message.clone().into()),
         Message::VoteReply(VoteReply { refusal: Some(why), .. }) => {
             format!("{id} refuses to vote for {to}: {}.", refusal(id, why))
         }
@@ -73,7 +73,7 @@ fn refusal(id: &NodeId, why: &VoteRefusal) -> String {
 /// Returns the kind of a message as the visualization names it, and a short label.
 pub(super) fn message(message: &Message) -> (&'static str, String) {
     let (kind, label) = match message {
-        Message::Backed { message, .. } => return self::message(&message.clone().into()),
+        Message::Durable { message, .. } => return self::message(&message.clone().into()),
         Message::RequestVote(request) if request.pre_vote => ("pre_vote", "PreVote"),
         Message::RequestVote(_) => ("vote", "RequestVote"),
         Message::VoteReply(VoteReply { refusal: None, .. }) => ("yes", "Yes"),

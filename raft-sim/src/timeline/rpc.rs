@@ -23,7 +23,7 @@ impl Rpc {
     pub(super) fn of(sender: &NodeId, message: &Message) -> Rpc {
         let content = || vec![("content", describe::message(message))];
         let (name, mut fields) = match message {
-            Message::Backed { message, .. } => return Rpc::of(sender, &message.clone().into()),
+            Message::Durable { message, .. } => return Rpc::of(sender, &message.clone().into()),
             Message::RequestVote(request) => request_vote(sender, request),
             Message::VoteReply(reply) => vote_reply(reply),
             Message::AppendEntries(append) => ("AppendEntries", append_entries(sender, append)),
@@ -40,7 +40,7 @@ impl Rpc {
             Message::TimeoutNow { .. } => ("TimeoutNow", Vec::new()),
             Message::Hello(_) => ("Handshake", Vec::new()),
             Message::Welcome { .. } => ("Handshake response", vec![("success", true.to_string())]),
-            Message::Unwelcome(reason) => {
+            Message::HelloRejected(reason) => {
                 ("Handshake response", vec![("success", false.to_string()), ("reason", reason.to_string())])
             }
             Message::ReadIndex { .. } => ("ReadIndex", Vec::new()),

@@ -25,7 +25,7 @@ impl World {
         let generation = self.nodes[at].generation;
         self.nodes[at].background_io = Some(op.clone());
         self.queue
-            .put(self.now + Duration::from_micros(takes), SimEvent::AsideDone { at, generation, seq, op });
+            .put(self.now + Duration::from_micros(takes), SimEvent::BackgroundDone { at, generation, seq, op });
     }
 
     /// Finishes a background operation, or makes it fail.
@@ -63,7 +63,7 @@ impl World {
         if outcome.is_ok() {
             self.note_snapshot(at, op);
         }
-        self.enqueue_event(at, Event::AsideDone { seq, outcome });
+        self.enqueue_event(at, Event::BackgroundDone { seq, outcome });
     }
 
     /// Tells the checks about a snapshot that is now complete or removed.

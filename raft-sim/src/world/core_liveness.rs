@@ -88,7 +88,7 @@ impl World {
     /// A write that this leader can accept. Beside a default object, the store needs a later cluster version,
     /// which the core cannot reach while a member is absent.
     fn acceptable_write(&self, leader: usize) -> OperationKind {
-        let has_default_object = self.objects.all.first().is_some_and(|object| object.address.is_founding());
+        let has_default_object = self.objects.all.first().is_some_and(|object| object.address.is_default());
         let level = self.consensus(leader).expect("it leads").level();
         if has_default_object && level < Level::SHARED_OBJECTS {
             OperationKind::ObjectCommand { object: 0, protected: false }

@@ -117,7 +117,7 @@ impl World {
     /// candidate then behaves as if there were no pre-votes.
     pub(super) fn skips_pre_vote(&mut self, from: usize, to: usize, message: &Message) -> bool {
         let (Message::RequestVote(request)
-        | Message::Backed { message: DurableMessage::RequestVote(request), .. }) = message
+        | Message::Durable { message: DurableMessage::RequestVote(request), .. }) = message
         else {
             return false;
         };

@@ -23,9 +23,9 @@ pub(crate) enum SimEvent {
     /// A disk has finished a batch.
     DiskDone { at: usize, generation: u64, seq: WriteSeq },
     /// A disk has finished a background operation.
-    AsideDone { at: usize, generation: u64, seq: BackgroundSeq, op: BackgroundOp },
+    BackgroundDone { at: usize, generation: u64, seq: BackgroundSeq, op: BackgroundOp },
     /// A full disk has free space again.
-    DiskHasRoom { at: usize, generation: u64 },
+    DiskHasSpace { at: usize, generation: u64 },
     /// The objects of a process stop hanging.
     ObjectsAnswer { at: usize, generation: u64 },
     /// A server starts.

@@ -71,7 +71,7 @@ impl World {
     pub(super) fn remove_busy_object(&mut self) {
         let object = self.objects.rng.index(self.objects.all.len());
         let address = self.objects.all[object].address.clone();
-        if address.is_founding() || self.objects.rng.one_in(2) {
+        if address.is_default() || self.objects.rng.one_in(2) {
             return;
         }
         self.log_story(|| format!("object {object} is removed"));

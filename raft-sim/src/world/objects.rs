@@ -68,7 +68,7 @@ impl World {
         let mut copies = Vec::new();
         for (object, version) in self.nodes[at].installed.clone().into_iter().enumerate() {
             let is_possible =
-                self.objects.all[object].address.is_founding() || options.level >= Level::SHARED_OBJECTS;
+                self.objects.all[object].address.is_default() || options.level >= Level::SHARED_OBJECTS;
             if version > 0 && is_possible {
                 let thread = self.draw_thread();
                 let seed = self.objects.rng.next();
@@ -237,7 +237,7 @@ impl World {
             });
         }
         if !self.needs_healing(node) {
-            self.enqueue_event(at, Event::MachineAnswers);
+            self.enqueue_event(at, Event::MachineResponds);
         } else if self.can_heal(node) {
             self.enqueue_event(at, Event::MachineHangs);
             self.queue.put(self.now + FAILURE_POLL_INTERVAL, SimEvent::ObjectsAnswer { at, generation });

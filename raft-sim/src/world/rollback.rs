@@ -330,7 +330,7 @@ impl World {
         let Some(replica) = node.replica.as_ref().filter(|_| self.disaster.is_none()) else { return };
         let record = disks.of(&node.id).filter(|record| record.incarnation == node.incarnation);
         node.is_notified |=
-            record.is_some_and(|record| record.went_back || replica.consensus().run().lacks(&record.run));
+            record.is_some_and(|record| record.rolled_back || replica.consensus().run().lacks(&record.run));
         node.restored.take_if(|_| node.is_notified);
     }
 
@@ -398,7 +398,7 @@ impl World {
             for other in members.iter().filter(|other| other.id != node.id && !refuses(other)) {
                 let process = other.replica.as_ref().map(|replica| replica.consensus().run().id);
                 let known = found.as_ref().and_then(|found| found.disks.of(&other.id));
-                if !known.is_some_and(|known| !known.went_back && Some(known.run.id) == process) {
+                if !known.is_some_and(|known| !known.rolled_back && Some(known.run.id) == process) {
                     unknown.push((node.id.clone(), other.id.clone()));
                 }
             }
@@ -461,7 +461,7 @@ impl RecoveredState {
         let Some(found) = &self.found else { return false };
         let named = self.configurations().last().and_then(|members| members.member(other)?.incarnation);
         let knows = |known: &DiskRecord| {
-            let lacks = known.went_back || known.run.durable > image.writer.last_frame();
+            let lacks = known.rolled_back || known.run.durable > image.writer.last_frame();
             known.incarnation == image.incarnation && lacks
         };
         let is_another = named == committed && named.is_some_and(|named| named != image.incarnation);

@@ -96,7 +96,7 @@ enum MessageSpec {
     Welcome {
         same: bool,
     },
-    Unwelcome {
+    HelloRejected {
         kind: u8,
     },
     TimeoutNow {
@@ -198,7 +198,7 @@ impl MessageBuilder<'_> {
             MessageSpec::Welcome { same } => {
                 Message::Welcome { known: incarnation(u8::from(!same)), by: IncarnationSource::Record }
             }
-            MessageSpec::Unwelcome { kind } => Message::Unwelcome(unwelcome(kind)),
+            MessageSpec::HelloRejected { kind } => Message::HelloRejected(unwelcome(kind)),
             MessageSpec::TimeoutNow { term } => Message::TimeoutNow { term: self.term(term) },
             MessageSpec::ReadIndex { request } => Message::ReadIndex { request: RequestId(request) },
             MessageSpec::ReadIndexReply { request, index } => {

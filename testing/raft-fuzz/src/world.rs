@@ -184,7 +184,7 @@ impl World {
         for action in self.replica.drain() {
             match action {
                 Action::Disk(batch) => self.waiting.push_back(batch),
-                Action::Aside { seq, op } => self.background_io.push_back((seq, op)),
+                Action::Background { seq, op } => self.background_io.push_back((seq, op)),
                 Action::Send { to, message } => self.checks.sent(&self.disk, &to, &message),
                 Action::CallReply { reply, .. } => self.answered(&reply),
                 Action::Answer { .. } | Action::Notice(_) | Action::Renewed { .. } | Action::Stopped => {}
@@ -193,7 +193,7 @@ impl World {
         self.checks.after(&self.replica, &self.records.take());
         if let Some((seq, op)) = self.background_io.pop_front() {
             let outcome = op.carry_out(&mut self.disk);
-            self.step(Event::AsideDone { seq, outcome });
+            self.step(Event::BackgroundDone { seq, outcome });
         }
     }
 

@@ -73,7 +73,7 @@ impl DiskLoss {
     fn is_shown_by(&self, message: &Message) -> bool {
         let Message::Disks { disks, .. } = message else { return false };
         let record = disks.of(&self.server.id()).filter(|record| record.incarnation == self.incarnation);
-        record.is_some_and(|it| it.went_back || (it.run.id == self.run && it.run.durable > self.kept))
+        record.is_some_and(|it| it.rolled_back || (it.run.id == self.run && it.run.durable > self.kept))
     }
 
     /// Whether the protocol does not promise this rule any more. Before a server can know of its rollback,

@@ -53,7 +53,7 @@ impl Packet {
     /// The message without its report of the sender's disk.
     pub(crate) fn plain(&self) -> Cow<'_, Message> {
         match &self.message {
-            Message::Backed { message, .. } => Cow::Owned(message.clone().into()),
+            Message::Durable { message, .. } => Cow::Owned(message.clone().into()),
             message => Cow::Borrowed(message),
         }
     }

@@ -409,7 +409,7 @@ impl StepInProgress {
         loop {
             let mut has_more = false;
             for action in self.replica.drain() {
-                has_more |= is_scenario || matches!(action, Action::Aside { .. });
+                has_more |= is_scenario || matches!(action, Action::Background { .. });
                 self.carry_out(action);
             }
             if has_more || (is_scenario && self.replica.deadline() <= NOW && idle_turns.next().is_some()) {
@@ -443,9 +443,9 @@ impl StepInProgress {
                 self.outputs.push(Output::Send(Arc::new(packet)));
             }
             Action::Disk(batch) => self.disk.submit(&batch),
-            Action::Aside { seq, op } => {
+            Action::Background { seq, op } => {
                 let outcome = self.disk.execute_background_io(&op);
-                self.at_once(Event::AsideDone { seq, outcome });
+                self.at_once(Event::BackgroundDone { seq, outcome });
             }
             Action::Answer { reply: Reply::Done(outcome), .. } => {
                 self.outputs.push(Output::Done { index: outcome.index });

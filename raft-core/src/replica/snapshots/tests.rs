@@ -78,11 +78,11 @@ fn nothing_is_applied_or_read_before_the_state_is_restored() {
     let mut seq = 1;
     while server.replica.last_applied() < LogIndex(42) {
         let outcome = server.asked.last().expect("a read").carry_out(&mut server.files);
-        server.replica.step(server.now, Event::AsideDone { seq: crate::disk::BackgroundSeq(seq), outcome });
+        server.replica.step(server.now, Event::BackgroundDone { seq: crate::disk::BackgroundSeq(seq), outcome });
         for _ in 0..50 {
             let actions = server.replica.drain();
             server.asked.extend(actions.iter().filter_map(|action| match action {
-                Action::Aside { op, .. } => Some(op.clone()),
+                Action::Background { op, .. } => Some(op.clone()),
                 _ => None,
             }));
             all.extend(actions);
@@ -261,7 +261,7 @@ fn a_full_disk_ends_the_attempt_and_not_the_server() {
     }
     let full = BackgroundError { kind: BackgroundErrorKind::NoRoom, reason: "no space left".into() };
     follower.completes_background_io = true;
-    follower.happens(Event::AsideDone { seq: crate::disk::BackgroundSeq(1), outcome: Err(full) });
+    follower.happens(Event::BackgroundDone { seq: crate::disk::BackgroundSeq(1), outcome: Err(full) });
     let is_it = |reason: &str| reason == "no space left";
     let reported =
         |notice: &Notice| matches!(notice, Notice::SnapshotNotReceived { reason, .. } if is_it(reason));
@@ -474,11 +474,11 @@ fn a_follower_retries_a_snapshot_once_its_disk_has_space() {
     let full = BackgroundError { kind: BackgroundErrorKind::NoRoom, reason: "no space left".into() };
     let seq = follower.replica.background_io.last;
     follower.completes_background_io = true;
-    follower.happens(Event::AsideDone { seq, outcome: Err(full) });
+    follower.happens(Event::BackgroundDone { seq, outcome: Err(full) });
     follower.happens(Event::DiskFull { reason: "no space left".into() });
     exchange(&mut leader, &mut follower, u64::MAX);
     assert_eq!(follower.replica.snapshots().problem.as_deref(), Some("no space left"));
-    follower.happens(Event::DiskHasRoom);
+    follower.happens(Event::DiskHasSpace);
     for _ in 0..4 {
         round(&mut leader, &mut follower, u64::MAX);
     }

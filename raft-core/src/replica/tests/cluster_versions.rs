@@ -54,8 +54,8 @@ fn a_vote_without_a_disk_record_is_ignored_once_all_members_send_them() {
     happens(&mut replica, at(301), grants(1, false));
     assert_eq!(replica.consensus().role(), Role::Candidate);
     let vote = VoteReply { term: Term(1), pre_vote: false, refusal: None };
-    let backed = Message::VoteReply(vote).backed_by(Run { id: 7, ..Run::default() });
-    happens(&mut replica, at(302), received("n2", backed));
+    let durable = Message::VoteReply(vote).into_durable(Run { id: 7, ..Run::default() });
+    happens(&mut replica, at(302), received("n2", durable));
     assert_eq!(replica.consensus().role(), Role::Leader);
 }
 

@@ -65,10 +65,10 @@ fn at_rest(found: &Recovered) -> String {
     }
     for (id, disk) in found.disks.iter() {
         let run = disk.run;
-        let went_back = if disk.went_back { ", went back" } else { "" };
+        let rolled_back = if disk.rolled_back { ", went back" } else { "" };
         let _ = writeln!(
             description,
-            "disk of {id} by {}: run {} from frame {} to {}{went_back}",
+            "disk of {id} by {}: run {} from frame {} to {}{rolled_back}",
             disk.incarnation, run.id, run.began, run.durable
         );
     }

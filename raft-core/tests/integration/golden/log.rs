@@ -145,7 +145,7 @@ pub(crate) fn raise(log: &mut Log) {
     writers.add(RunStart { id: 7, began: FrameSeq(3) });
     let run = Run { id: 7, began: FrameSeq(3), durable: FrameSeq(9), writers };
     let mut disks = DiskRecords::default();
-    disks.note(&node(1), DiskRecord { incarnation: incarnation(1), run, went_back: true });
+    disks.note(&node(1), DiskRecord { incarnation: incarnation(1), run, rolled_back: true });
     log.frame(&[Record::Level(Level::LATEST), Record::Renewed(incarnation(7)), Record::Disks(disks)]);
     log.frame(&[Record::Admitted, Record::Run(RunStart { id: 8, began: FrameSeq(20) })]);
     for change in changes_of_the_store() {

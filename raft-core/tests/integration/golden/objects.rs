@@ -57,7 +57,7 @@ impl StateMachine for ConcatMachine {
 }
 
 fn addresses() -> [Address; 2] {
-    [Address::founding("bank"), Address::shared("hits")].map(|address| address.expect("a valid name"))
+    [Address::default_object("bank"), Address::shared("hits")].map(|address| address.expect("a valid name"))
 }
 
 /// A log whose last entry is a mark, right after the first digest.
@@ -105,8 +105,8 @@ fn applied(mut files: Files) -> (Vec<u8>, String) {
     let mut replica = Replica::with_parts(RecoveredState::from(*found), parts, options);
     for _ in 0..20 {
         for action in replica.drain() {
-            if let Action::Aside { seq, op } = action {
-                replica.step(Time::ZERO, Event::AsideDone { seq, outcome: op.carry_out(&mut files) });
+            if let Action::Background { seq, op } = action {
+                replica.step(Time::ZERO, Event::BackgroundDone { seq, outcome: op.carry_out(&mut files) });
             }
         }
     }

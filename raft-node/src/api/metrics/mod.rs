@@ -128,7 +128,7 @@ impl NodeMetrics {
             }
             Notice::Following { .. } => self.leader_changes.add_one(),
             Notice::DiskFull { .. } => self.disk_full.set(1),
-            Notice::DiskHasRoom => self.disk_full.set(0),
+            Notice::DiskHasSpace => self.disk_full.set(0),
             Notice::DiskHangs { .. } => self.disk_hangs.set(1),
             Notice::DiskAnswers { .. } => self.disk_hangs.set(0),
             _ => {}

@@ -236,7 +236,7 @@ impl RecoveryPlan {
     /// # Errors
     /// As [`RecoveryPlan::check`], or when a file cannot be written. After that, either all directories are
     /// unchanged, or the same call completes the recovery.
-    pub fn refound(
+    pub fn rebuild(
         mut self,
         members: &BTreeMap<NodeId, String>,
         force: bool,

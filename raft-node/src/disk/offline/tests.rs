@@ -93,11 +93,11 @@ fn the_most_up_to_date_of_two_survivors_makes_the_new_cluster() {
     assert_eq!(reported, [("b", 9), ("a", 5)]);
     assert_eq!(survey.missing().collect::<Vec<_>>(), [&id("c")]);
     assert!(survey.is_majority());
-    let refused = survey.refound(&peers(&["a", "b"]), false).unwrap_err();
+    let refused = survey.rebuild(&peers(&["a", "b"]), false).unwrap_err();
     assert!(matches!(refused, OfflineError::Majority { here: 2, members: 3 }), "{refused}");
     assert_eq!((cluster_of(&a), cluster_of(&b)), (OLD, OLD), "nothing was changed");
 
-    let founded = RecoveryPlan::of(&dirs, false).unwrap().refound(&peers(&["a", "b"]), true).unwrap();
+    let founded = RecoveryPlan::of(&dirs, false).unwrap().rebuild(&peers(&["a", "b"]), true).unwrap();
     assert_eq!(founded.last_index, LogIndex(11), "with the cluster version and the revision bump");
     let one = found(&a);
     let other = found(&b);
@@ -119,9 +119,9 @@ fn one_survivor_of_three_is_recovered_alone() {
     let at = TempDir::new().unwrap();
     let a = member(at.path(), "a", OLD, 5, 4);
     let dirs = [a.clone()];
-    let refused = RecoveryPlan::of(&dirs, false).unwrap().refound(&peers(&["a", "d"]), false).unwrap_err();
+    let refused = RecoveryPlan::of(&dirs, false).unwrap().rebuild(&peers(&["a", "d"]), false).unwrap_err();
     assert!(matches!(&refused, OfflineError::NoDirectoryOf { node_id } if *node_id == id("d")), "{refused}");
-    let founded = RecoveryPlan::of(&dirs, false).unwrap().refound(&peers(&["a"]), false).unwrap();
+    let founded = RecoveryPlan::of(&dirs, false).unwrap().rebuild(&peers(&["a"]), false).unwrap();
     let alone = founded_in(peers(&["a"]), &[&a]);
     assert_eq!(found(&a).configuration(), Some(&alone));
     assert_ne!(founded.cluster_id, OLD);
@@ -232,7 +232,7 @@ fn a_log_that_begins_after_a_snapshot_makes_a_new_cluster_too() {
     let survey = RecoveryPlan::of(&dirs, false).unwrap();
     assert_eq!(survey.members().collect::<Vec<_>>(), [&id("a"), &id("b"), &id("c")]);
     assert_eq!((survey.cluster_id(), survey.survivors()[0].committed), (OLD, LogIndex(6)));
-    let founded = survey.without_revision_bump().refound(&peers(&["a", "b"]), true).unwrap();
+    let founded = survey.without_revision_bump().rebuild(&peers(&["a", "b"]), true).unwrap();
     assert_eq!(founded.last_index, LogIndex(9));
     for path in [&a, &b] {
         let new = found(path);
@@ -404,7 +404,7 @@ fn a_recovery_that_reached_only_one_directory_is_completed() {
     let a = member(at.path(), "a", OLD, 5, 4);
     let b = member(at.path(), "b", OLD, 9, 3);
     let dirs = [a.clone(), b.clone()];
-    RecoveryPlan::of(&dirs, false).unwrap().refound(&peers(&["a", "b"]), true).unwrap();
+    RecoveryPlan::of(&dirs, false).unwrap().rebuild(&peers(&["a", "b"]), true).unwrap();
     // Restore the state before the directory of `b` was exchanged: its new data is still beside the old.
     let new = cluster_of(&a);
     let kept = b.join(format!("replaced-{new}"));

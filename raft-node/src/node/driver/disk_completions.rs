@@ -14,12 +14,12 @@ impl Driver {
                 self.node.node_metrics().persisted.set(seq.0);
                 Event::Persisted(seq)
             }
-            Completion::Aside { seq, outcome } => Event::AsideDone { seq, outcome },
+            Completion::Background { seq, outcome } => Event::BackgroundDone { seq, outcome },
             Completion::Full(failure) => {
                 let fault = failure.fault();
                 return self.observe(now, Observation::DiskFault { fault, reason: failure.to_string() });
             }
-            Completion::HasRoom => Event::DiskHasRoom,
+            Completion::HasSpace => Event::DiskHasSpace,
             Completion::Failed(failure) => Event::DiskFailed { reason: failure.to_string() },
         };
         self.step(now, event);

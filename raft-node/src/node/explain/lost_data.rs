@@ -50,7 +50,7 @@ pub(super) fn standing(config: &Config, replica: &Replica) -> Option<Reason> {
             let detail = format!("This member's disk was rolled back: {peer} knows of later writes");
             ("went_back", detail, format!("{ROLLBACK_ADVICE}."))
         }
-        (_, Some(SuspensionReason::WentBack)) => {
+        (_, Some(SuspensionReason::RolledBack)) => {
             let detail = "This member's disk was rolled back, and the member waits to be admitted again";
             ("went_back", detail.to_owned(), format!("{ROLLBACK_ADVICE}."))
         }

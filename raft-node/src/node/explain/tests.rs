@@ -122,7 +122,7 @@ fn a_member_without_data_does_not_report_removed_members_as_missing() {
         };
         let known = Incarnation(9);
         let shown = Incarnation(1);
-        let lost = Message::Unwelcome(HelloRejection::OtherIncarnation { known, shown });
+        let lost = Message::HelloRejected(HelloRejection::OtherIncarnation { known, shown });
         let replica = receiving(&["a", "b", "c"], [Message::Hello(hello), lost]);
         explained_without(&links, &replica).reasons
     };
@@ -184,7 +184,7 @@ fn a_diverged_node_says_so_and_what_to_do() {
 #[test]
 fn a_program_whose_copies_differ_learns_the_object_the_call_and_likely_causes() {
     let command = |text: &'static str| {
-        let data = Address::founding("Jobs").unwrap().command(text.as_bytes());
+        let data = Address::default_object("Jobs").unwrap().command(text.as_bytes());
         Payload::Command(raft_core::entry::Command { session: None, data })
     };
     let at = Applied { index: LogIndex(3), hash: StateHash(7) };

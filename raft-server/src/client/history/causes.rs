@@ -113,7 +113,7 @@ impl<'a> OutageEvidence<'a> {
     /// Returns when a quorum last responded to the leader, if the leader has recorded that.
     pub(super) fn last_response_us(&self) -> Option<u64> {
         let sent = self.last_heartbeats()?;
-        let HistoryEvent::Sent { answered, .. } = &sent.note.happening else { return None };
+        let HistoryEvent::Sent { answered, .. } = &sent.note.event else { return None };
         let responses = answered.values().map(|at_us| sent.by.origin_us.saturating_add(*at_us));
         Some(last_quorum_us(responses.collect(), sent.by.voters.len()).unwrap_or(self.old.since_us))
     }
@@ -138,20 +138,20 @@ impl<'a> OutageEvidence<'a> {
     /// Whether the leader recorded such an event shortly before or during the outage.
     fn recorded(&self, is_match: impl Fn(&HistoryEvent) -> bool) -> bool {
         let period = *self.window().start()..=self.end_us();
-        self.leader_events().any(|event| period.contains(&event.at_us) && is_match(&event.note.happening))
+        self.leader_events().any(|event| period.contains(&event.at_us) && is_match(&event.note.event))
     }
 
     /// Returns the event that a leader records when it stops leading.
     fn last_heartbeats(&self) -> Option<&'a MemberEvent<'a>> {
         self.leader_events().find(|event| {
-            event.note.term == self.old.term && matches!(event.note.happening, HistoryEvent::Sent { .. })
+            event.note.term == self.old.term && matches!(event.note.event, HistoryEvent::Sent { .. })
         })
     }
 
     /// After both leaders have restarted, only the vote requests that other members received show a transfer.
     fn is_transfer(&self, note: &HistoryRecord) -> bool {
         let next_term = self.old.term.0.saturating_add(1);
-        match note.happening {
+        match note.event {
             HistoryEvent::HandOver { .. } => note.term == self.old.term,
             HistoryEvent::Asked { transfer, for_term, .. } => transfer && for_term.0 == next_term,
             _ => false,
@@ -160,7 +160,7 @@ impl<'a> OutageEvidence<'a> {
 
     fn died_by(&self, by_us: u64) -> bool {
         let period = *self.window().start()..=by_us;
-        self.events.iter().any(|event| match &event.note.happening {
+        self.events.iter().any(|event| match &event.note.event {
             HistoryEvent::Disconnected { peer, process_died: true } => {
                 peer == self.old.leader && period.contains(&event.at_us)
             }
@@ -174,12 +174,12 @@ impl<'a> OutageEvidence<'a> {
         let mut full = None;
         let mut hung = None;
         for MemberEvent { note, .. } in self.leader_events().take_while(|event| event.at_us <= at_us) {
-            match note.happening {
+            match note.event {
                 HistoryEvent::DiskFull { .. } if note.cause() == Some(EventCause::DataGone) => {
                     full = Some(OutageCause::DataGone);
                 }
                 HistoryEvent::DiskFull { .. } => full = Some(OutageCause::DiskFull),
-                HistoryEvent::DiskHasRoom => full = None,
+                HistoryEvent::DiskHasSpace => full = None,
                 HistoryEvent::DiskHangs { .. } => hung = Some(OutageCause::DiskHangs),
                 HistoryEvent::DiskAnswers { .. } => hung = None,
                 _ => {}
@@ -195,9 +195,9 @@ impl<'a> OutageEvidence<'a> {
         let mut has_restarted = false;
         for event in self.events.iter().filter(|event| event.at_us > self.start_us()) {
             let is_own = event.by.node_id == *leader;
-            match &event.note.happening {
+            match &event.note.event {
                 // A rolled-back node takes a new incarnation, which its peers report as a new disk.
-                HistoryEvent::WentBack { .. } if is_own => return OutageCause::RolledBack,
+                HistoryEvent::RolledBack { .. } if is_own => return OutageCause::RolledBack,
                 HistoryEvent::Wiped { .. } if is_own => cause = OutageCause::LostDisk,
                 HistoryEvent::NewDisk { peer } if peer == leader => cause = OutageCause::LostDisk,
                 HistoryEvent::Connected { peer } if peer == leader => has_restarted = true,
@@ -219,7 +219,7 @@ impl<'a> OutageEvidence<'a> {
 
     /// Whether this is a pause that began before the outage ended, and lasted an election timeout into it.
     fn is_long_pause(&self, event: &MemberEvent<'_>) -> bool {
-        let HistoryEvent::Paused { since_us } = event.note.happening else { return false };
+        let HistoryEvent::Paused { since_us } = event.note.event else { return false };
         event.at_us >= self.start_us().saturating_add(event.by.timing.timeout_min_us)
             && event.by.origin_us.saturating_add(since_us) < self.end_us()
     }
@@ -230,7 +230,7 @@ impl<'a> OutageEvidence<'a> {
         let step_down = self.leader_events().find(|event| {
             event.at_us >= ended_us
                 && matches!(
-                    event.note.happening,
+                    event.note.event,
                     HistoryEvent::Role { role: Role::Follower | Role::Learner, .. }
                 )
         })?;
@@ -253,7 +253,7 @@ impl<'a> OutageEvidence<'a> {
     /// Whether a follower has recorded the last heartbeat that it received.
     fn was_missed(&self) -> bool {
         self.events.iter().any(|event| {
-            event.note.term == self.old.term && matches!(event.note.happening, HistoryEvent::Heard { .. })
+            event.note.term == self.old.term && matches!(event.note.event, HistoryEvent::Heard { .. })
         })
     }
 
@@ -264,7 +264,7 @@ impl<'a> OutageEvidence<'a> {
         let Some(first) = self.events.iter().find(|event| {
             event.at_us >= start_us
                 && matches!(
-                    event.note.happening,
+                    event.note.event,
                     HistoryEvent::Role { role: Role::PreCandidate | Role::Candidate, .. }
                 )
         }) else {
@@ -272,7 +272,7 @@ impl<'a> OutageEvidence<'a> {
         };
         let mut of_follower = self.events.iter().filter(|event| event.by.node_id == first.by.node_id);
         of_follower.any(|event| {
-            let HistoryEvent::Paused { since_us } = event.note.happening else { return false };
+            let HistoryEvent::Paused { since_us } = event.note.event else { return false };
             let since_us = event.by.origin_us.saturating_add(since_us).max(start_us);
             event.at_us.min(first.at_us).saturating_sub(since_us) > (first.at_us - start_us) / 2
         })
@@ -283,7 +283,7 @@ impl<'a> OutageEvidence<'a> {
             return OutageCause::Cut;
         }
         let window_end_us = *self.window().end();
-        let has_election = self.events.iter().any(|event| match event.note.happening {
+        let has_election = self.events.iter().any(|event| match event.note.event {
             HistoryEvent::Asked { for_term, .. } => for_term > self.old.term && event.at_us <= window_end_us,
             _ => false,
         });
@@ -294,7 +294,7 @@ impl<'a> OutageEvidence<'a> {
     /// Whether the leader sent several heartbeats after the last one that reached a quorum.
     fn kept_sending(&self) -> bool {
         let Some(sent) = self.last_heartbeats() else { return false };
-        let HistoryEvent::Sent { beats, .. } = &sent.note.happening else { return false };
+        let HistoryEvent::Sent { beats, .. } = &sent.note.event else { return false };
         let lost_from_us = self.start_us().saturating_add(HEARTBEAT_LATENCY_US);
         let is_lost = |beat: &&Heartbeat| sent.by.origin_us.saturating_add(beat.at_us) > lost_from_us;
         beats.iter().filter(is_lost).count() > 1

@@ -19,7 +19,7 @@ pub(super) fn duration(micros: u64) -> String {
 /// Whether the sentence for an event also fits several members as its subject.
 pub(super) fn is_mergeable(note: &HistoryRecord) -> bool {
     matches!(
-        note.happening,
+        note.event,
         HistoryEvent::Started { .. }
             | HistoryEvent::Disconnected { .. }
             | HistoryEvent::NewDisk { .. }
@@ -31,7 +31,7 @@ pub(super) fn is_mergeable(note: &HistoryRecord) -> bool {
 /// Returns the sentence for an event that operators always see.
 pub(super) fn describe_notable(note: &HistoryRecord) -> Option<String> {
     let lasted = |since_us: &u64| duration(note.at_us.saturating_sub(*since_us));
-    Some(match &note.happening {
+    Some(match &note.event {
         HistoryEvent::Started { empty: true, .. } => "started without data".to_owned(),
         HistoryEvent::Started { last_index, .. } => format!("started with a log up to entry {last_index}"),
         HistoryEvent::Disconnected { peer, process_died: true } => format!("saw the process of {peer} end"),
@@ -48,7 +48,7 @@ pub(super) fn describe_notable(note: &HistoryRecord) -> Option<String> {
             format!("has lost its files: {reason}")
         }
         HistoryEvent::DiskFull { reason } => format!("cannot extend its log: {reason}"),
-        HistoryEvent::DiskHasRoom => "can write to its disk again".to_owned(),
+        HistoryEvent::DiskHasSpace => "can write to its disk again".to_owned(),
         HistoryEvent::DiskHangs { since_us } => format!("has waited {} for its disk", lasted(since_us)),
         HistoryEvent::DiskAnswers { since_us } => {
             format!("got a response from its disk after {}", lasted(since_us))
@@ -57,7 +57,7 @@ pub(super) fn describe_notable(note: &HistoryRecord) -> Option<String> {
         HistoryEvent::Wiped { peer } => {
             format!("has lost its data: {peer} knows it with another data directory")
         }
-        HistoryEvent::WentBack { peer } => format!("has a rolled-back disk: {peer} knows of later writes"),
+        HistoryEvent::RolledBack { peer } => format!("has a rolled-back disk: {peer} knows of later writes"),
         HistoryEvent::NewDisk { peer } => format!("met {peer} with another data directory"),
         HistoryEvent::Admitted if note.term.0 > 0 => "may vote with its new data directory".to_owned(),
         HistoryEvent::Members { index, voters, learners, joint: false } if index.0 > 1 => {
@@ -66,7 +66,7 @@ pub(super) fn describe_notable(note: &HistoryRecord) -> Option<String> {
             format!("got new members from entry {index} on. Voters: {}{learn}", list(voters))
         }
         HistoryEvent::Removed { peer } => format!("is not a member, according to {peer}"),
-        HistoryEvent::Unwelcome { peer, reason } => format!("is incompatible with {peer}: {reason}"),
+        HistoryEvent::HelloRejected { peer, reason } => format!("is incompatible with {peer}: {reason}"),
         HistoryEvent::Snapshot { step, index, peer, reason, .. } => {
             let index = index.unwrap_or_default();
             let peer = peer.as_ref().map_or("", NodeId::as_str);
@@ -86,7 +86,7 @@ pub(super) fn describe_notable(note: &HistoryRecord) -> Option<String> {
 pub(super) fn describe_detail(note: &HistoryRecord) -> Option<String> {
     let term = note.term;
     let vote = |pre_vote: &bool| if *pre_vote { "pre-vote" } else { "vote" };
-    Some(match &note.happening {
+    Some(match &note.event {
         HistoryEvent::Heard { leader, .. } => format!("heard {leader} for the last time"),
         HistoryEvent::Role { role, reason, .. } => {
             let role = match role {

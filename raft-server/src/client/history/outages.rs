@@ -56,12 +56,12 @@ fn between<'a>(
 
 /// Whether a member remembers the election of this leader, and it was not the first one of a new cluster.
 fn is_later_election(new: Leadership<'_>, events: &[MemberEvent<'_>]) -> bool {
-    let is_vote = |event: &MemberEvent<'_>| match event.note.happening {
+    let is_vote = |event: &MemberEvent<'_>| match event.note.event {
         HistoryEvent::Asked { for_term, .. } => for_term == new.term,
         _ => false,
     };
     let is_new_winner = |event: &MemberEvent<'_>| {
-        let is_empty = matches!(event.note.happening, HistoryEvent::Started { empty: true, .. });
+        let is_empty = matches!(event.note.event, HistoryEvent::Started { empty: true, .. });
         is_empty && event.by.node_id == *new.leader && event.at_us <= new.since_us
     };
     new.term.0 > 1 && events.iter().any(is_vote) && !events.iter().any(is_new_winner)
@@ -73,7 +73,7 @@ fn last_confirmed(old: Leadership<'_>, until_us: u64, events: &[MemberEvent<'_>]
     let mut handed_over = None;
     let mut voters = 0;
     for event in events.iter().filter(|event| event.note.term == old.term) {
-        match &event.note.happening {
+        match &event.note.event {
             HistoryEvent::Heard { .. } => drop(heard.insert(&event.by.node_id, event.at_us)),
             HistoryEvent::Sent { answered, .. } => {
                 for (peer, at_us) in answered {

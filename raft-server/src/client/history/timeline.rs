@@ -39,7 +39,7 @@ pub(super) fn leaderships<'a>(events: &[MemberEvent<'a>]) -> Vec<Leadership<'a>>
     let mut all: Vec<Leadership<'a>> = Vec::new();
     for event in events {
         let term = event.note.term;
-        let leader = match &event.note.happening {
+        let leader = match &event.note.event {
             HistoryEvent::Role { role: Role::Leader, .. } | HistoryEvent::Sent { .. } => &event.by.node_id,
             HistoryEvent::Following { leader } | HistoryEvent::Heard { leader, .. } => leader,
             _ => continue,
@@ -48,7 +48,7 @@ pub(super) fn leaderships<'a>(events: &[MemberEvent<'a>]) -> Vec<Leadership<'a>>
             continue;
         }
         let mut of_term = events.iter().filter(|other| other.note.term == term);
-        let committed = of_term.find(|other| matches!(other.note.happening, HistoryEvent::Committed { .. }));
+        let committed = of_term.find(|other| matches!(other.note.event, HistoryEvent::Committed { .. }));
         // A leader that was elected and committed nothing did not end the outage.
         if committed.is_some() || all.is_empty() {
             all.push(Leadership { leader, term, since_us: committed.unwrap_or(event).at_us });

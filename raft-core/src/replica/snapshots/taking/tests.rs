@@ -133,7 +133,7 @@ impl Server {
                         batch.ops.iter().for_each(|op| op.carry_out(&mut self.files));
                         events.extend(batch.sync.then_some(Event::Persisted(batch.seq)));
                     }
-                    Action::Aside { seq, op } => self.background_io.push_back((seq, op)),
+                    Action::Background { seq, op } => self.background_io.push_back((seq, op)),
                     Action::Notice(notice) => self.notices.push(notice),
                     Action::Answer { reply, .. } => self.replies.push(reply),
                     _ => {}
@@ -157,7 +157,7 @@ impl Server {
             Some(kind) => Err(BackgroundError { kind, reason: "as the test wants".to_string() }),
             None => op.carry_out(&mut self.files),
         };
-        Event::AsideDone { seq, outcome }
+        Event::BackgroundDone { seq, outcome }
     }
 
     fn propose(&mut self, session: Option<Box<SessionStep>>, command: &kv::Command) {
@@ -561,10 +561,10 @@ fn a_snapshot_is_retried_once_the_disk_has_space() {
     server.failures = [None, Some(BackgroundErrorKind::NoRoom)].into();
     server.happens(Event::DiskFull { reason: "no room".to_string() });
     assert_eq!(server.replica.snapshots().problem.as_deref(), Some("as the test wants"));
-    server.happens(Event::DiskHasRoom);
+    server.happens(Event::DiskHasSpace);
     assert_eq!((server.taken().len(), server.replica.snapshots().problem), (1, None));
     server.happens(Event::DiskFull { reason: "no room".to_string() });
     let taken = server.taken().len();
-    server.happens(Event::DiskHasRoom);
+    server.happens(Event::DiskHasSpace);
     assert_eq!(server.taken().len(), taken, "one that succeeded is not taken again");
 }

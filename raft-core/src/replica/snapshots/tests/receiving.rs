@@ -129,7 +129,7 @@ fn the_outcome_of_an_earlier_transfer_does_not_affect_a_later_one() {
     follower.receives("n3", chunk(3, &newer, 0));
     follower.completes_background_io = true;
     let full = BackgroundError { kind: BackgroundErrorKind::NoRoom, reason: "no space left".into() };
-    follower.happens(Event::AsideDone { seq: follower.replica.background_io.last, outcome: Err(full) });
+    follower.happens(Event::BackgroundDone { seq: follower.replica.background_io.last, outcome: Err(full) });
     assert_eq!((part(&follower), not_received(&follower)), (Some((newer.0.index, 0)), vec![]));
 }
 
@@ -150,9 +150,9 @@ fn a_follower_acknowledges_chunks_at_the_pace_of_its_state_machine() {
     let mut written = 0;
     while written < 20 {
         for action in follower.replica.drain() {
-            if let Action::Aside { seq, op } = action {
+            if let Action::Background { seq, op } = action {
                 let outcome = op.carry_out(&mut follower.files);
-                follower.replica.step(now, Event::AsideDone { seq, outcome });
+                follower.replica.step(now, Event::BackgroundDone { seq, outcome });
                 written += 1;
             }
         }

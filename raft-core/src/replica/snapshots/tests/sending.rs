@@ -225,7 +225,7 @@ fn a_replay_skips_a_file_with_a_read_of_compacted_entries() {
     );
     leader.record();
     let outcome = execute_log_read(&leader.files, leader.asked.last().unwrap()).unwrap();
-    leader.happens(Event::AsideDone { seq: leader.replica.background_io.last, outcome });
+    leader.happens(Event::BackgroundDone { seq: leader.replica.background_io.last, outcome });
     leader.record();
 
     let Ok(Recovery::Found(mut found)) = recover(&leader.files, &leader.id, LOG) else { panic!("no log") };

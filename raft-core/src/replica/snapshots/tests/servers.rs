@@ -189,12 +189,12 @@ impl Server {
                 match action {
                     Action::Disk(batch) if !self.writes_log => self.log_batches.push(batch),
                     Action::Disk(batch) => self.write_log(&batch),
-                    Action::Aside { seq, op } => {
+                    Action::Background { seq, op } => {
                         self.asked.push(op.clone());
                         if self.completes_background_io {
                             let read = execute_log_read(&self.files, &op);
                             let outcome = read.unwrap_or_else(|| op.carry_out(&mut self.files));
-                            self.step(Event::AsideDone { seq, outcome });
+                            self.step(Event::BackgroundDone { seq, outcome });
                         }
                     }
                     Action::Send { to, message } => self.sent.push((to, message)),
@@ -229,7 +229,7 @@ impl Server {
     /// Executes the latest background operation.
     pub(super) fn background_io_is_done(&mut self) {
         let outcome = self.asked.last().expect("it was asked for something").carry_out(&mut self.files);
-        self.happens(Event::AsideDone { seq: self.replica.background_io.last, outcome });
+        self.happens(Event::BackgroundDone { seq: self.replica.background_io.last, outcome });
     }
 
     /// Lets the disk execute background operations again.

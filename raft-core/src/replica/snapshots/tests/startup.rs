@@ -35,7 +35,7 @@ fn reading(name: &str, (snapshot, file): (EntryId, Vec<u8>), log: &[Record]) -> 
 fn reads_on(server: &mut Server) {
     server.completes_background_io = true;
     let outcome = server.asked.last().expect("a read").carry_out(&mut server.files);
-    server.happens(Event::AsideDone { seq: BackgroundSeq(1), outcome });
+    server.happens(Event::BackgroundDone { seq: BackgroundSeq(1), outcome });
 }
 
 /// The server could not lead without its state. So it starts an election neither after a timeout nor at its
@@ -185,7 +185,7 @@ fn replaying(name: &str) -> Server {
 fn finish_replay(server: &mut Server) {
     server.completes_background_io = true;
     let outcome = crate::log::execute_log_read(&server.files, &server.asked[0]).expect("a read of entries");
-    server.happens(Event::AsideDone { seq: BackgroundSeq(1), outcome });
+    server.happens(Event::BackgroundDone { seq: BackgroundSeq(1), outcome });
     while server.replica.can_apply() {
         server.drain();
     }

@@ -44,7 +44,7 @@ fn a_restart_holds_only_a_part_of_the_log_in_memory() {
         assert!(bytes_in(log) <= LOADED_BYTES && bytes_in(replayed) <= 2 * LOG.segment_size as usize);
         assert!(!server.replica.has_checkpoint());
         let outcome = execute_log_read(&server.files, server.asked.last().unwrap()).unwrap();
-        server.happens(Event::AsideDone { seq: server.replica.background_io.last, outcome });
+        server.happens(Event::BackgroundDone { seq: server.replica.background_io.last, outcome });
     }
     server.happens(Event::Tick);
     assert_eq!(server.replica.last_applied(), LogIndex(ENTRIES - 2));

@@ -166,7 +166,7 @@ impl StateMachine for CountingObject {
 
 /// The object `bank` is a default one. All others are shared.
 pub(super) fn address(name: &str) -> Address {
-    if name == "bank" { Address::founding(name) } else { Address::shared(name) }.unwrap()
+    if name == "bank" { Address::default_object(name) } else { Address::shared(name) }.unwrap()
 }
 
 pub(super) fn object(name: &str, version: u32, change: impl FnOnce(&mut CountingObject)) -> Object {
@@ -342,14 +342,14 @@ impl Server {
     fn carry_out(&mut self, action: Action) {
         match action {
             Action::Disk(batch) if batch.sync => self.replica.step(self.now, Event::Persisted(batch.seq)),
-            Action::Aside { seq, op } => {
+            Action::Background { seq, op } => {
                 let mut read = Bytes::new();
                 match op {
                     BackgroundOp::Write { data, .. } => self.written.extend_from_slice(&data),
                     BackgroundOp::Read { offset: 0, .. } => read = self.own_snapshot.clone(),
                     _ => {}
                 }
-                self.replica.step(self.now, Event::AsideDone { seq, outcome: Ok(read) });
+                self.replica.step(self.now, Event::BackgroundDone { seq, outcome: Ok(read) });
             }
             Action::Send { to, message: Message::Disks { disks, .. } } => {
                 self.sent.extend(disks.extension.map(|extension| (to, *extension)));

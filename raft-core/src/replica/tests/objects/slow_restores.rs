@@ -92,7 +92,7 @@ impl Follower {
         }
         for pre_vote in [true, false] {
             let vote = Message::VoteReply(VoteReply { term: Term(2), pre_vote, refusal: None });
-            self.server.happens(received("n3", vote.backed_by(Run { id: 7, ..Run::default() })));
+            self.server.happens(received("n3", vote.into_durable(Run { id: 7, ..Run::default() })));
         }
         assert!(self.server.replica.consensus().leads());
     }

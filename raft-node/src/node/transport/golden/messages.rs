@@ -22,7 +22,7 @@ pub(super) fn kind(message: &Message) -> usize {
     match message {
         Message::Hello(_) => 0,
         Message::Welcome { .. } => 1,
-        Message::Unwelcome(_) => 2,
+        Message::HelloRejected(_) => 2,
         Message::RequestVote(_) => 3,
         Message::VoteReply(_) => 4,
         Message::AppendEntries(_) => 5,
@@ -37,7 +37,7 @@ pub(super) fn kind(message: &Message) -> usize {
         Message::Administer { .. } => 14,
         Message::AdministerReply { .. } => 15,
         Message::Diverged { .. } => 16,
-        Message::Backed { .. } => 17,
+        Message::Durable { .. } => 17,
         Message::Disks { .. } => 18,
     }
 }
@@ -55,7 +55,7 @@ pub(super) fn of_the_latest_level() -> Vec<Message> {
     writers.add(RunStart { id: 5, began: FrameSeq(0) });
     writers.add(RunStart { id, began });
     let run = Run { id, began, durable: FrameSeq(70_000), writers };
-    let disk = |went_back| DiskRecord { incarnation: incarnation(2), run, went_back };
+    let disk = |rolled_back| DiskRecord { incarnation: incarnation(2), run, rolled_back };
     let mut disks = DiskRecords::default();
     disks.note(&node(0), disk(false));
     disks.note(&node(1), disk(true));
@@ -73,7 +73,7 @@ pub(super) fn of_the_latest_level() -> Vec<Message> {
     let text = [votes().remove(1), votes().remove(2), entries().remove(2)];
     [Message::AppendEntries(append), Message::ForwardReply { request: REQUEST, outcome }]
         .into_iter()
-        .chain(text.map(|message| message.backed_by(run)))
+        .chain(text.map(|message| message.into_durable(run)))
         .chain([Message::Disks { level: Level::LATEST, disks }])
         .collect()
 }
@@ -106,7 +106,7 @@ fn introductions() -> Vec<Message> {
             [IncarnationSource::Record, IncarnationSource::Configuration, IncarnationSource::Introduction]
                 .map(welcome),
         )
-        .chain(unwelcome.map(Message::Unwelcome))
+        .chain(unwelcome.map(Message::HelloRejected))
         .collect()
 }
 

@@ -112,7 +112,7 @@ fn hang_disk(server: &mut Server) -> Event {
 
 fn fill_disk(server: &mut Server) -> Event {
     server.happens(Event::DiskFull { reason: "no room".into() });
-    Event::DiskHasRoom
+    Event::DiskHasSpace
 }
 
 #[test]

@@ -89,7 +89,7 @@ fn written(pieces: u32, random: Option<ChaCha8Rng>) -> (usize, Vec<(usize, bool)
         server.replica.step(server.now, events.pop_front().unwrap_or(Event::Tick));
         for action in server.replica.drain() {
             match action {
-                Action::Aside { seq, op } => server.background_io.push_back((seq, op)),
+                Action::Background { seq, op } => server.background_io.push_back((seq, op)),
                 Action::Disk(batch) if batch.sync => events.push_back(Event::Persisted(batch.seq)),
                 Action::Notice(notice) => server.notices.push(notice),
                 _ => {}
