@@ -67,7 +67,9 @@ pub fn message(message: &Message) -> String {
         Message::ReadIndexReply { index, .. } => format!("ReadIndexReply {index:?}"),
         Message::TimeoutNow { term } => format!("TimeoutNow term={term}"),
         Message::Diverged { term, at } => format!("Diverged term={term} at={}", at.index),
-        Message::HelloRejected(HelloRejection::INTRODUCE_AGAIN) => "HelloRejected: introduce yourself again".into(),
+        Message::HelloRejected(HelloRejection::INTRODUCE_AGAIN) => {
+            "HelloRejected: introduce yourself again".into()
+        }
         Message::HelloRejected(reason) => format!("HelloRejected: {reason}"),
         Message::Durable { message: durable, .. } => self::message(&durable.clone().into()),
         Message::Disks { disks, .. } if let Some(extension) = &disks.extension => format!("{extension:?}"),

@@ -24,7 +24,7 @@ const _: () = assert!(size_of::<Entry>() <= 64);
 
 impl Entry {
     /// An upper estimate of the bytes that an entry takes besides its command, for byte limits.
-    pub const OVERHEAD: usize = 32;
+    pub(crate) const OVERHEAD: usize = 32;
 
     /// The approximate size of this entry on the wire and on disk, for flow control.
     #[must_use]

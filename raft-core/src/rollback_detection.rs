@@ -68,7 +68,7 @@ impl Writers {
     }
 
     /// The runs, the oldest first.
-    pub fn iter(&self) -> impl Iterator<Item = RunStart> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = RunStart> {
         self.0.iter().rev().copied().flatten()
     }
 
@@ -171,7 +171,7 @@ impl DiskRecords {
 
     /// Whether there are no records.
     #[must_use]
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.members.is_empty() && self.lineage.is_none()
     }
 
@@ -195,7 +195,7 @@ impl DiskRecords {
     }
 
     /// Removes the records of all servers for which `keeps` returns false.
-    pub fn retain(&mut self, keeps: impl Fn(&NodeId) -> bool) {
+    pub(crate) fn retain(&mut self, keeps: impl Fn(&NodeId) -> bool) {
         self.members.retain(|id, _| keeps(id));
     }
 }

@@ -43,7 +43,7 @@ pub trait LeaseBackend: Send + Sync + 'static {
 pub struct LeaseState {
     id: u64,
     ttl: Duration,
-    state: Mutex<LeaseState>,
+    state: Mutex<Expiry>,
     /// Closed once the lease is no longer renewed. It has no permits.
     over: Semaphore,
     required_key: SetOnce<String>,
@@ -54,7 +54,7 @@ pub struct LeaseState {
 impl std::panic::RefUnwindSafe for LeaseState {}
 
 #[derive(Debug)]
-struct LeaseState {
+struct Expiry {
     /// Until when the lease lasts at least, as in [`now`].
     until: Duration,
     /// Whether the program relies on the lease. Then it must not last longer here than in the cluster.
@@ -72,7 +72,7 @@ enum EndReason {
     Closed,
 }
 
-impl LeaseState {
+impl Expiry {
     fn left(&mut self) -> Duration {
         let left = self.until.saturating_sub(now());
         if left.is_zero() && self.is_relied_on && self.end.is_none() {
@@ -87,7 +87,7 @@ impl LeaseState {
     #[must_use]
     pub fn new(id: u64, ttl: Duration, ago: Duration) -> LeaseState {
         let until = (now() + ttl).saturating_sub(ago);
-        let state = Mutex::new(LeaseState { until, is_relied_on: false, end: None });
+        let state = Mutex::new(Expiry { until, is_relied_on: false, end: None });
         LeaseState {
             id,
             ttl,

@@ -47,7 +47,7 @@ struct State {
 /// A lease that may exist in the cluster.
 #[derive(Debug)]
 pub struct Registration {
-    pub kept: LeaseState,
+    pub state: LeaseState,
     /// The number of attempts to revoke it.
     attempts: AtomicU64,
     is_revoked: AtomicBool,
@@ -55,7 +55,7 @@ pub struct Registration {
 
 impl Registration {
     pub(crate) fn id(&self) -> LeaseId {
-        LeaseId(self.kept.id())
+        LeaseId(self.state.id())
     }
 
     pub(crate) fn is_revoked(&self) -> bool {
@@ -91,12 +91,12 @@ impl Registration {
 }
 
 impl LeaseRegistry {
-    pub(crate) fn register(&self, kept: LeaseState) -> Result<Arc<Registration>, Failure> {
+    pub(crate) fn register(&self, lease: LeaseState) -> Result<Arc<Registration>, Failure> {
         let mut state = self.state.lock();
         if state.is_closed {
             return Err(Failure::new(FailureCode::ShuttingDown, "the node was stopped"));
         }
-        let lease = Arc::new(Registration { kept, attempts: 0.into(), is_revoked: false.into() });
+        let lease = Arc::new(Registration { state: lease, attempts: 0.into(), is_revoked: false.into() });
         state.leases.insert(lease.id(), Arc::clone(&lease));
         Ok(lease)
     }
@@ -112,7 +112,7 @@ impl LeaseRegistry {
     /// Ends all leases locally. Only then may they be revoked, or a lock could have two holders.
     pub(crate) fn end_all(&self) -> Revocations {
         let mut leases: Vec<_> = self.state.lock().leases.values().cloned().collect();
-        leases.iter().for_each(|lease| lease.kept.close());
+        leases.iter().for_each(|lease| lease.state.close());
         leases.retain(|lease| !lease.is_revoked());
         Revocations(leases)
     }

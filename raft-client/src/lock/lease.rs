@@ -63,14 +63,14 @@ impl Lease {
         // The cluster would choose a log index, which a new cluster at the same address gives to another
         // lease. Every JSON parser can represent 53 bits.
         let id = (random_number()? >> 12) | (1 << 52);
-        let kept = LeaseState::new(id, Duration::from_millis(millis(ttl)?), Duration::ZERO);
-        Lease::register_kept(store, kept, lock_name)
+        let state = LeaseState::new(id, Duration::from_millis(millis(ttl)?), Duration::ZERO);
+        Lease::register_state(store, state, lock_name)
     }
 
-    fn register_kept(store: &Store, kept: LeaseState, lock_name: Option<&str>) -> Result<Lease, Failure> {
+    fn register_state(store: &Store, state: LeaseState, lock_name: Option<&str>) -> Result<Lease, Failure> {
         let shared = Shared {
             runtime: store.background()?,
-            registration: store.backend.lease_registry().register(kept)?,
+            registration: store.backend.lease_registry().register(state)?,
             store: store.clone(),
             lock_name: lock_name.map(str::to_owned),
             lock_key: OnceLock::new(),
@@ -93,15 +93,15 @@ impl Lease {
     /// binding that calls this reports losses itself.
     #[doc(hidden)]
     pub fn adopt(store: &Store, id: LeaseId, ttl: Duration, age: Duration) -> Result<Lease, Failure> {
-        let lease = Lease::register_kept(store, LeaseState::new(id.0, ttl, age), None)?;
+        let lease = Lease::register_state(store, LeaseState::new(id.0, ttl, age), None)?;
         *lease.shared.is_loss_logged.lock() = true;
         let shared = Arc::clone(&lease.shared);
         lease.shared.runtime.spawn(async move {
-            let kept = &shared.registration.kept;
-            kept.keep(&shared.store, ttl / 4).await;
-            let was_relied_on = kept.lose();
+            let state = &shared.registration.state;
+            state.keep(&shared.store, ttl / 4).await;
+            let was_relied_on = state.lose();
             // The cluster has chosen the ID. After a restore, it may be that of another lease.
-            if was_relied_on && !kept.is_closed() {
+            if was_relied_on && !state.is_closed() {
                 shared.registration.set_revoked();
             }
         });
@@ -112,14 +112,14 @@ impl Lease {
     #[doc(hidden)]
     pub fn forget(&self) {
         self.shared.registration.set_revoked();
-        self.kept().end();
+        self.state().end();
     }
 
     /// Grants the lease, and relies on it from now on.
     #[doc(hidden)]
     pub async fn start(&self) -> Result<(), Failure> {
         let store = self.store();
-        let ttl = self.kept().ttl();
+        let ttl = self.state().ttl();
         self.grant(store.timeout()).await?;
         let expired = || {
             let message = format!("the lease of {ttl:?} ended before it could be used: use a longer TTL");
@@ -128,12 +128,12 @@ impl Lease {
         // The request may have waited for a leader for longer than the TTL.
         if self.remaining() < ttl / 2 {
             // Not in a batch, which has the shortest timeout of its renewals.
-            match self.kept().renew_once(store.renew_lease(self.id())).await {
+            match self.state().renew_once(store.renew_lease(self.id())).await {
                 Err(failure) if failure.code == FailureCode::LeaseNotFound => return Err(expired()),
                 renewed => renewed?,
             }
         }
-        if self.kept().rely() { Ok(()) } else { Err(expired()) }
+        if self.state().rely() { Ok(()) } else { Err(expired()) }
     }
 
     /// Creates the lease in the cluster, and starts to renew it.
@@ -158,8 +158,8 @@ impl Lease {
         Arc::clone(&self.shared.registration)
     }
 
-    pub(super) fn kept(&self) -> &LeaseState {
-        &self.shared.registration.kept
+    pub(super) fn state(&self) -> &LeaseState {
+        &self.shared.registration.state
     }
 
     pub(crate) fn store(&self) -> &Store {
@@ -175,7 +175,7 @@ impl Lease {
     /// Returns how long the lease lasts at least without another renewal. Zero once it is lost or released.
     #[must_use]
     pub fn remaining(&self) -> Duration {
-        self.kept().left()
+        self.state().left()
     }
 
     /// Whether the lease is neither lost nor released. It becomes false before the lease can expire, or at
@@ -188,12 +188,12 @@ impl Lease {
     /// Waits until the lease is no longer held. Returns `LeaseNotFound` if it was lost, and `Interrupted` if
     /// it was released. Cancel safe.
     pub async fn lost(&self) -> Failure {
-        let kept = self.kept();
+        let state = self.state();
         while self.is_held() {
             // Timers stop while the host is suspended, and the lease's clock does not.
-            let _ = timeout(self.remaining().min(kept.ttl() / 20), kept.ended()).await;
+            let _ = timeout(self.remaining().min(state.ttl() / 20), state.ended()).await;
         }
-        if kept.end() {
+        if state.end() {
             Failure::new(FailureCode::Interrupted, format!("{} was released", self.shared.subject()))
         } else {
             self.loss()
@@ -211,7 +211,7 @@ impl Lease {
 
     #[doc(hidden)]
     pub async fn release_within(&self, timeout: Duration) -> Result<(), Failure> {
-        let was_held = self.kept().end();
+        let was_held = self.state().end();
         let shared = Arc::clone(&self.shared);
         let release = async move {
             let revoke = || async {
@@ -234,7 +234,7 @@ impl Lease {
 
     /// Fails if the node was stopped, or [`Store::release_all`] was called.
     pub(super) fn check_open(&self) -> Result<(), Failure> {
-        if !self.kept().is_closed() {
+        if !self.state().is_closed() {
             return Ok(());
         }
         let code =
@@ -251,7 +251,7 @@ impl Lease {
         work: impl Future<Output = Result<T, Failure>>,
     ) -> Result<T, Failure> {
         let closed = async {
-            self.kept().ended().await;
+            self.state().ended().await;
             self.check_open()?;
             pending().await
         };
@@ -281,8 +281,8 @@ impl Shared {
         report: oneshot::Sender<Result<(), Failure>>,
     ) {
         let id = self.registration.id();
-        let kept = &self.registration.kept;
-        let granted = self.store.with_timeout(timeout).grant_lease_with_id(id, kept.ttl()).await.map(drop);
+        let state = &self.registration.state;
+        let granted = self.store.with_timeout(timeout).grant_lease_with_id(id, state.ttl()).await.map(drop);
         if granted.as_ref().is_err_and(|failure| !failure.maybe_happened()) {
             self.registration.set_revoked();
         }
@@ -292,21 +292,21 @@ impl Shared {
         if !is_granted {
             return;
         }
-        if kept.is_over() {
+        if state.is_over() {
             // The revocation may have overtaken the grant. If this one fails too, the lease expires.
             let _ = self.store.with_timeout(REVOKE_TIMEOUT).revoke_lease(id).await;
             return;
         }
         // More often than other leases, so that a holder has time to stop its work before the expiry.
-        kept.keep(&self.store, kept.ttl() / 4).await;
-        if kept.lose() {
+        state.keep(&self.store, state.ttl() / 4).await;
+        if state.lose() {
             self.log_loss();
         }
     }
 
     /// See [`Lease::revoke`].
     async fn revoke(self: &Arc<Self>, timeout: Duration) -> Result<bool, Failure> {
-        self.registration.kept.end();
+        self.registration.state.end();
         let _retry = CallOnDrop(Some(|| self.dispose()));
         let is_intact = match self.request_revocation(timeout).await? {
             Some(keys) => keys > 0 || self.lock_key.get().is_none(),
@@ -328,7 +328,7 @@ impl Shared {
 
     /// Stops the renewal. Revokes the lease in the background if necessary, and then unregisters it.
     fn dispose(self: &Arc<Self>) {
-        if !self.registration.kept.end() {
+        if !self.registration.state.end() {
             self.log_loss();
         }
         if self.is_disposed.swap(true, Ordering::Relaxed) {
@@ -338,7 +338,7 @@ impl Shared {
             return self.store.backend.lease_registry().remove(self.registration.id());
         }
         let shared = Arc::clone(self);
-        let period = self.registration.kept.ttl() + REVOKE_RETRY_PERIOD;
+        let period = self.registration.state.ttl() + REVOKE_RETRY_PERIOD;
         self.runtime.spawn(async move {
             let revoke = async {
                 while let Err(failure) =
@@ -371,10 +371,10 @@ impl Shared {
     }
 
     fn cause(&self) -> String {
-        let ttl = self.registration.kept.ttl();
+        let ttl = self.registration.state.ttl();
         if self.is_stopped() {
             "its node was stopped".to_owned()
-        } else if self.registration.kept.is_closed() {
+        } else if self.registration.state.is_closed() {
             "the program released all its leases".to_owned()
         } else if self.lock_name.is_some() {
             format!("it was not renewed within its TTL of {ttl:?}, or its key was deleted")
@@ -385,8 +385,8 @@ impl Shared {
 
     /// Warns once. A waiter has lost nothing, and a shutdown is intended.
     fn log_loss(&self) {
-        let kept = &self.registration.kept;
-        if !kept.is_relied_on() || kept.is_closed() {
+        let state = &self.registration.state;
+        if !state.is_relied_on() || state.is_closed() {
             return;
         }
         let mut is_logged = self.is_loss_logged.lock();

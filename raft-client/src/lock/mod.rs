@@ -137,7 +137,7 @@ pub struct Lock {
 impl Lock {
     fn new(lease: Lease, key: String, created: Revision) -> Lock {
         // The lease counts as lost once it no longer has this key.
-        lease.kept().require_key(key.clone());
+        lease.state().require_key(key.clone());
         Lock { lease: Arc::new(lease), key, token: created.0 }
     }
 
@@ -201,7 +201,7 @@ impl Lock {
         }
         match queue::put(&self.lease, &self.key, value, Revision(self.token), timeout).await {
             Err(Failure { code: FailureCode::ConditionFailed | FailureCode::LeaseNotFound, .. }) => {
-                self.lease.kept().lose();
+                self.lease.state().lose();
                 Err(self.lease.loss())
             }
             written => written.map(drop),

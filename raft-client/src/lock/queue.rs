@@ -156,7 +156,7 @@ impl Contender<'_> {
             let has_time = !self.remaining().is_zero();
             let id = Some(lease.id());
             match queue.iter().position(|row| row.key == key && row.created == token && row.lease == id) {
-                Some(0) if lease.kept().rely_if_renewable() => return Ok(true),
+                Some(0) if lease.state().rely_if_renewable() => return Ok(true),
                 // After an outage, the lease has to be renewed first.
                 Some(0) if has_time => sleep(RETRY_DELAY).await,
                 None if has_time => return Ok(false),

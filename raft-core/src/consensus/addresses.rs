@@ -47,7 +47,7 @@ impl Consensus {
 
     /// Whether this server ignores the addresses in its log, because it was started with only new ones.
     #[must_use]
-    pub fn is_relocated(&self) -> bool {
+    pub(crate) fn is_relocated(&self) -> bool {
         let listed = || self.configuration().members().filter(|(id, _)| !self.listed_address(id).is_empty());
         self.has_moved()
             && listed().count() > 1

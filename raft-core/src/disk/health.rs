@@ -22,7 +22,7 @@ impl DiskFault {
     /// The adapter for the released `DiskFull` variants of events, which carry only a message.
     #[doc(hidden)]
     #[must_use]
-    pub fn of_released_reason(reason: &str) -> DiskFault {
+    pub(crate) fn of_released_reason(reason: &str) -> DiskFault {
         if reason.contains(DiskHealth::GONE) { DiskFault::DirectoryGone } else { DiskFault::NoSpace }
     }
 }

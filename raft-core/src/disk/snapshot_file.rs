@@ -22,7 +22,7 @@ pub enum SnapshotFile {
 impl SnapshotFile {
     /// The last log index that the snapshot covers.
     #[must_use]
-    pub fn index(self) -> LogIndex {
+    pub(crate) fn index(self) -> LogIndex {
         let (SnapshotFile::Whole(index) | SnapshotFile::Part(index)) = self;
         index
     }

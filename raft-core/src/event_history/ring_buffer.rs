@@ -7,9 +7,9 @@ use super::metrics::MetricsSample;
 use crate::types::Term;
 
 /// The maximum number of records in an event history.
-pub const MAX_HISTORY_RECORDS: usize = 512;
+pub(crate) const MAX_HISTORY_RECORDS: usize = 512;
 /// The maximum number of samples: those of an hour.
-pub const MAX_SAMPLES: usize = 360;
+pub(crate) const MAX_SAMPLES: usize = 360;
 
 /// How many repeats keep a record of their own. An election that needs a second round shows both.
 const UNMERGED_REPEATS: usize = 2;

@@ -5,6 +5,7 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use super::ring_buffer::MAX_HISTORY_RECORDS;
 use super::*;
 use crate::consensus::{Configuration, Timing};
 use crate::entry::Command;

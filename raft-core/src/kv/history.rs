@@ -77,13 +77,6 @@ impl Change {
         now + self.before.as_ref().filter(|_| previous).map_or(0, StoredItem::len)
     }
 
-    /// The encoded command with the key and its value.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn command(&self) -> &Bytes {
-        self.stored().command()
-    }
-
     /// Returns the change as watchers see it. `previous` adds the key's previous value.
     #[must_use]
     pub fn show(&self, previous: bool) -> Changed {

@@ -117,11 +117,6 @@ impl StoredItem {
         self.command.slice_ref(self.key())
     }
 
-    /// The command that sets the key.
-    pub(super) fn command(&self) -> &Bytes {
-        &self.command
-    }
-
     /// The length of key and value.
     pub(super) fn len(&self) -> usize {
         self.command.len()

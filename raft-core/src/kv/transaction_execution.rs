@@ -51,7 +51,7 @@ pub(super) enum MissingKey {
 
 impl Store {
     /// The maximum number of keys that one command deletes. More would delay all other requests for too long.
-    pub const MOST_DELETED: u64 = 100_000;
+    pub(crate) const MOST_DELETED: u64 = 100_000;
 
     /// Checks a transaction, and chooses its operations.
     pub(super) fn begin_transaction(

@@ -26,7 +26,7 @@ use crate::types::Incarnation;
 pub const FORMAT_VERSION: u32 = 1;
 
 /// Length of a segment in bytes. A batch that does not fit gets a longer one.
-pub const DEFAULT_SEGMENT_SIZE: u64 = 16 << 20;
+pub(crate) const DEFAULT_SEGMENT_SIZE: u64 = 16 << 20;
 
 /// Offset of a segment's first frame.
 pub(super) const SEGMENT_HEADER: usize = 64;
@@ -46,7 +46,7 @@ pub struct SegmentNumber(pub u64);
 
 impl SegmentNumber {
     /// The first segment of every new log.
-    pub const FIRST: SegmentNumber = SegmentNumber(1);
+    pub(crate) const FIRST: SegmentNumber = SegmentNumber(1);
 
     pub(super) fn next(self) -> SegmentNumber {
         SegmentNumber(self.0 + 1)

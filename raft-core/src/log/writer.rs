@@ -257,8 +257,8 @@ impl Writer {
     }
 
     /// The last frame known to be durable.
-    #[must_use]
-    pub fn durable_frame(&self) -> FrameSeq {
+    #[cfg(test)]
+    pub(crate) fn durable_frame(&self) -> FrameSeq {
         self.durable
     }
 
@@ -285,7 +285,7 @@ impl Writer {
 
     /// The segments that may have the entry at an index, the oldest first.
     #[must_use]
-    pub fn segments_with(&self, index: LogIndex) -> Vec<FileName> {
+    pub(crate) fn segments_with(&self, index: LogIndex) -> Vec<FileName> {
         let closed = self.extents.closed.iter().filter(|closed| closed.highest >= index);
         closed.map(|closed| closed.number).chain([self.segment]).map(SegmentNumber::file_name).collect()
     }

@@ -138,7 +138,7 @@ pub enum ChangeRefused {
 impl ChangeRefused {
     /// A stable name for programs.
     #[must_use]
-    pub fn name(&self) -> &'static str {
+    pub(crate) fn name(&self) -> &'static str {
         match self {
             ChangeRefused::Conflict { .. } => "conflict",
             ChangeRefused::TermNotOpen => "term_not_open",
@@ -155,7 +155,7 @@ impl ChangeRefused {
 
     /// Whether the reason is transient.
     #[must_use]
-    pub fn is_passing(&self) -> bool {
+    pub(crate) fn is_passing(&self) -> bool {
         matches!(self, ChangeRefused::TermNotOpen)
     }
 }

@@ -65,7 +65,7 @@ pub enum Promotion {
 
 impl Member {
     /// The maximum length of an address in bytes: a host name of 253, a colon and a port.
-    pub const MAX_ADDRESS: usize = 259;
+    pub(crate) const MAX_ADDRESS: usize = 259;
 
     /// Whether this is a learner whose data directory is not known yet.
     pub(crate) fn is_unnamed(&self) -> bool {
@@ -87,7 +87,7 @@ impl Member {
 impl Configuration {
     /// The maximum number of members. No sensible cluster has more, and the limit bounds what a peer can make
     /// this server store.
-    pub const MAX_MEMBERS: usize = 64;
+    pub(crate) const MAX_MEMBERS: usize = 64;
 
     /// Creates a configuration of these voters, without addresses.
     #[must_use]
@@ -183,7 +183,7 @@ impl Configuration {
     }
 
     /// The highest value that a majority has reached, or the default if there are no voters.
-    pub fn reached_by_majority<T: Ord + Copy + Default>(&self, value: impl Fn(&NodeId) -> T) -> T {
+    pub(crate) fn reached_by_majority<T: Ord + Copy + Default>(&self, value: impl Fn(&NodeId) -> T) -> T {
         let incoming = reached_by(self.voters(), &value);
         if !self.is_joint() {
             return incoming;
@@ -206,7 +206,7 @@ impl Configuration {
 
     /// Whether a cluster can have this configuration. Configurations from peers are checked before use.
     #[must_use]
-    pub fn is_sound(&self) -> bool {
+    pub(crate) fn is_sound(&self) -> bool {
         let is_kept = |(id, member): (&NodeId, &Member)| match member.role {
             MemberRole::Leaving => self.outgoing.contains(id),
             MemberRole::Voter | MemberRole::Learner => true,

@@ -13,7 +13,7 @@ impl Round {
 
     /// The round's number, without the id of the term that a message adds to it.
     #[must_use]
-    pub fn number(self) -> u64 {
+    pub(crate) fn number(self) -> u64 {
         self.0 & Round::LAST.0
     }
 

@@ -100,7 +100,7 @@ impl Reader {
     }
 
     /// Drops all bytes after [`Reader::verified`]. The next call of [`Reader::feed`] must continue there.
-    pub fn forget_unread(&mut self) {
+    pub(crate) fn forget_unread(&mut self) {
         self.fed.clear();
         self.fed_length = 0;
     }

@@ -122,7 +122,7 @@ impl Writer {
 
     /// How many bytes have been taken, which is the file offset of the next ones.
     #[must_use]
-    pub fn taken(&self) -> u64 {
+    pub(crate) fn taken(&self) -> u64 {
         self.taken
     }
 }

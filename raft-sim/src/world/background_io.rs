@@ -24,8 +24,10 @@ impl World {
         }
         let generation = self.nodes[at].generation;
         self.nodes[at].background_io = Some(op.clone());
-        self.queue
-            .put(self.now + Duration::from_micros(takes), SimEvent::BackgroundDone { at, generation, seq, op });
+        self.queue.put(
+            self.now + Duration::from_micros(takes),
+            SimEvent::BackgroundDone { at, generation, seq, op },
+        );
     }
 
     /// Finishes a background operation, or makes it fail.

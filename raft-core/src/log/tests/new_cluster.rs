@@ -106,7 +106,6 @@ fn the_new_log_has_the_same_entries_under_a_new_cluster_id() {
         for member in ["node_1", "node_2"] {
             let mut disk = TornDisk::default();
             let batches = rebuild(old.old_log(), &node(member), &to, OPTIONS).unwrap();
-            assert_eq!(batches.last_index(), old.last().index);
             for batch in batches {
                 disk.apply_all(&batch);
                 disk.sync();

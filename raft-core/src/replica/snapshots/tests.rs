@@ -78,7 +78,9 @@ fn nothing_is_applied_or_read_before_the_state_is_restored() {
     let mut seq = 1;
     while server.replica.last_applied() < LogIndex(42) {
         let outcome = server.asked.last().expect("a read").carry_out(&mut server.files);
-        server.replica.step(server.now, Event::BackgroundDone { seq: crate::disk::BackgroundSeq(seq), outcome });
+        server
+            .replica
+            .step(server.now, Event::BackgroundDone { seq: crate::disk::BackgroundSeq(seq), outcome });
         for _ in 0..50 {
             let actions = server.replica.drain();
             server.asked.extend(actions.iter().filter_map(|action| match action {

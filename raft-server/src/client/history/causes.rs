@@ -229,10 +229,7 @@ impl<'a> OutageEvidence<'a> {
         let ended_us = self.last_heartbeats()?.at_us;
         let step_down = self.leader_events().find(|event| {
             event.at_us >= ended_us
-                && matches!(
-                    event.note.event,
-                    HistoryEvent::Role { role: Role::Follower | Role::Learner, .. }
-                )
+                && matches!(event.note.event, HistoryEvent::Role { role: Role::Follower | Role::Learner, .. })
         })?;
         match step_down.note.cause()? {
             EventCause::DiskHangs => self.disk_fault_at(step_down.at_us).or(Some(OutageCause::DiskHangs)),
