@@ -79,8 +79,8 @@ int main(int argc, char **argv)
         return fprintf(stderr, "usage: bank ID PORT [PEERS | HOST:PORT]\n"), 2;
     raft_status status = raft_node_config_new(argv[1], (uint16_t)atoi(argv[2]), &config);
     if (!status && argc > 3)
-        status = strchr(argv[3], '=') ? raft_node_config_set_peers(config, argv[3])
-                                      : raft_node_config_set_join(config, argv[3]);
+        status = strchr(argv[3], '=') ? raft_node_config_set(config, "peers", argv[3])
+                                      : raft_node_config_set(config, "join", argv[3]);
     if (status || (status = raft_node_config_set_state_machine(config, &bank))
         || (status = raft_node_open(config, &node)) || (status = raft_node_start(node))
         || (status = raft_node_client(node, &client)))

@@ -174,9 +174,9 @@ static raft_status start(char **argv, raft_node **node)
     raft_node_config *config;
     raft_status status = raft_node_config_new(argv[1], (uint16_t)(port > UINT16_MAX ? 0 : port), &config);
     if (status == RAFT_OK)
-        status = raft_node_config_set_peers(config, argv[3]);
+        status = raft_node_config_set(config, "peers", argv[3]);
     if (status == RAFT_OK)
-        status = raft_node_config_set_data_dir(config, argv[4]);
+        status = raft_node_config_set(config, "data_dir", argv[4]);
     if (status == RAFT_OK)
         status = raft_node_open(config, node);
     if (status == RAFT_OK)

@@ -23,13 +23,13 @@ static raft_status failed(const char *what, raft_status status)
 static raft_status configure(raft_node_config *config, int argc, char **argv)
 {
     if (argc > 3)
-        return raft_node_config_set_peers(config, argv[3]);
+        return raft_node_config_set(config, "peers", argv[3]);
     if (argc > 1)
         return RAFT_OK;
-    raft_status status = raft_node_config_set_ephemeral(config, true);
+    raft_status status = raft_node_config_set(config, "ephemeral", "true");
     if (status != RAFT_OK)
         return status;
-    return raft_node_config_set_peers(config, "node_0=127.0.0.1:12000");
+    return raft_node_config_set(config, "peers", "node_0=127.0.0.1:12000");
 }
 
 static raft_status start(int argc, char **argv, raft_node **node)

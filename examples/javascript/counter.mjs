@@ -20,7 +20,7 @@ const raft = {
   lastErrorMessage: library.func("const char *raft_last_error_message()"),
   configNew: library.func("int raft_node_config_new(const char *, uint16_t, _Out_ void **)"),
   configSet: library.func("int raft_node_config_set(void *, const char *, const char *)"),
-  configSetStateMachine: library.func("int raft_node_config_set_state_machine(void *, raft_state_machine *)"),
+  configAddStateMachine: library.func("int raft_node_config_add_state_machine(void *, raft_state_machine *)"),
   configFree: library.func("void raft_node_config_free(void *)"),
   nodeOpen: library.func("int raft_node_open(void *, _Out_ void **)"),
   nodeStart: library.func("int raft_node_start(void *)"),
@@ -101,7 +101,7 @@ const counter = {
 
 // Proposes a command without blocking, so that the main thread remains free to run `apply`.
 async function propose(queue, command) {
-  check(raft.queuePropose(queue, null, command, Buffer.byteLength(command), null));
+  check(raft.queuePropose(queue, "counter", command, Buffer.byteLength(command), null));
   const event = { size: koffi.sizeof(QueueEvent) };
   while (!raft.queueNext(queue, event)) await sleep(1);
   check(event.status);
@@ -113,7 +113,7 @@ async function propose(queue, command) {
 const [amount = "1", port = "7300"] = process.argv.slice(2);
 const config = create(raft.configNew, "counter", Number(port));
 check(raft.configSet(config, "single", "true"));
-check(raft.configSetStateMachine(config, counter));
+check(raft.configAddStateMachine(config, counter));
 const node = create(raft.nodeOpen, config);
 raft.configFree(config);
 try {

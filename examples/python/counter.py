@@ -26,7 +26,7 @@ class Counter:
 def main(node_id: str, port: str, members: str = "") -> None:
     peers = dict(member.split("=") for member in members.split(",")) if members else None
     counter = Counter()
-    with RaftNode(node_id, int(port), peers=peers, state_machine=counter, request_timeout=30):
+    with RaftNode(node_id, int(port), peers=peers, shared={"counter": counter}, request_timeout=30):
         for request in range(20):
             try:
                 print("added 10:", counter.add(10, request), flush=True)

@@ -62,7 +62,7 @@ class Handler(BaseHTTPRequestHandler):
 
 def main(http_port: str, node_id: str, port: str, members: str = "") -> None:
     peers = dict(member.split("=") for member in members.split(",")) if members else None
-    with RaftNode(node_id, int(port), peers=peers, state_machine=storage):
+    with RaftNode(node_id, int(port), peers=peers, shared={"storage": storage}):
         ThreadingHTTPServer(("127.0.0.1", int(http_port)), Handler).serve_forever()
 
 

@@ -31,7 +31,7 @@ def answer(locks: ReplLockManager, words: list[str]) -> str:
 def main(node_id: str, port: str, members: str = "") -> None:
     peers = dict(member.split("=") for member in members.split(",")) if members else None
     locks = ReplLockManager(auto_unlock_time=10, self_id=node_id)
-    with RaftNode(node_id, int(port), peers=peers, state_machine=locks):
+    with RaftNode(node_id, int(port), peers=peers, shared={"locks": locks}):
         print("ready", flush=True)
         for line in sys.stdin:
             try:
