@@ -154,7 +154,7 @@ class Level5Executor:
         if own.is_applied:
             what = "has another result here" if record.has_same_changes(own) else "changes other data here"
             advice += ". If the code is the same, `tables` was edited or the command is not deterministic"
-            advice += ": see CHANGELOG.md#before-cluster-version-6"
+            advice += ": see docs/reference/older-releases.md#before-cluster-version-6"
         else:
             what = f"here it raises {describe_error(self._last_error)}"
             advice += f".\n{format_user_traceback(self._last_error)}"
