@@ -1,4 +1,4 @@
-//! Values that were read.
+//! Values that were read, and the function that frees strings.
 
 use std::ffi::{CString, c_char};
 use std::sync::OnceLock;
@@ -7,6 +7,7 @@ use raft_node::blocking::{Item, Value};
 use raft_node::value::{BytesAs, to_json};
 
 use crate::arguments::read_or;
+use crate::error::guard;
 use crate::out_params::free;
 
 /// A value that was read, with the revision at which it was set, or the result of a custom state machine. It
@@ -140,6 +141,20 @@ pub unsafe extern "C" fn raft_value_revision(value: *const raft_value) -> u64 {
 pub unsafe extern "C" fn raft_value_free(value: *mut raft_value) {
     // SAFETY: guaranteed by the caller.
     unsafe { free(value) }
+}
+
+/// Frees a string that a call returned through a `char **`. Does nothing with NULL.
+///
+/// Threads: any, once no other thread uses the text.
+///
+/// # Safety
+/// `text` is NULL, or came from this library and was not freed; no other thread uses it.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn raft_string_free(text: *mut c_char) {
+    if !text.is_null() {
+        // SAFETY: it came from CString::into_raw in this library, and this is the one time it is freed.
+        guard((), || drop(unsafe { CString::from_raw(text) }));
+    }
 }
 
 #[cfg(test)]
