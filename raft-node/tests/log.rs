@@ -5,7 +5,9 @@ use std::io::{self, Write};
 use std::sync::{Mutex, Once};
 use std::time::{Duration, Instant};
 
-use raft_node::blocking::{Call, LockOptions, Node, Store, Value};
+use raft_node::NodeBuilder;
+use raft_node::blocking::{Call, LockOptions, Node};
+use raft_node::machine::Machine;
 use raft_node::{Config, threads};
 
 /// The limit for anything that a test expects to happen.
@@ -30,7 +32,9 @@ impl Write for Log {
 }
 
 fn start(id: &str) -> Node {
-    Node::start(Config { request_timeout: TIMEOUT, ..Config::for_tests(id.parse().unwrap()) }).unwrap()
+    NodeBuilder::new(Config { request_timeout: TIMEOUT, ..Config::for_tests(id.parse().unwrap()) })
+        .start_blocking(Machine::store(), Call::default())
+        .unwrap()
 }
 
 fn capture_log() {
@@ -61,7 +65,7 @@ fn each_line_names_its_node() {
     let outside = tracing::info_span!("request").entered();
     let nodes = ["ann", "bob"].map(start);
     for node in &nodes {
-        node.set("k", Value::Json("1".into()), Call::default()).unwrap();
+        node.store().set("k", 1).unwrap();
     }
     drop(outside);
     let read = || String::from_utf8(LOG.lock().unwrap().clone()).unwrap();

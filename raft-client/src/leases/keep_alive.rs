@@ -293,7 +293,141 @@ impl<F: FnOnce()> Drop for CallOnDrop<F> {
 
 #[cfg(test)]
 mod tests {
+    use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
+
     use super::*;
+    use crate::leases::LeaseRegistry;
+    use crate::system::test_clock::TIMEOUT;
+
+    /// The TTL of the leases that expire in a test.
+    const TTL: Duration = Duration::from_secs(2);
+
+    /// A cluster that returns this result for every renewal.
+    struct FixedResult(Result<(), FailureCode>);
+
+    impl LeaseBackend for FixedResult {
+        async fn keep(&self, _: u64, _: Duration) -> Result<(), Failure> {
+            self.0.map_err(|code| Failure::new(code, "as planned"))
+        }
+
+        async fn revoke(&self, _: u64, _: Duration) -> Result<(), Failure> {
+            unreachable!("renewal revokes nothing")
+        }
+    }
+
+    /// Renews a lease until `meanwhile` ends. Returns whether the program has to be notified.
+    async fn reported(
+        lease: &LeaseState,
+        response: Result<(), FailureCode>,
+        meanwhile: impl Future<Output = ()>,
+    ) -> bool {
+        let renewal = async {
+            lease.keep(&FixedResult(response), lease.ttl() / 3).await;
+            std::future::pending().await
+        };
+        tokio::select! {
+            biased;
+            () = renewal => {}
+            ended = timeout(2 * TIMEOUT, meanwhile) => ended.unwrap(),
+        }
+        lease.lose()
+    }
+
+    fn begun() -> LeaseState {
+        LeaseState::new(1, TTL, Duration::ZERO)
+    }
+
+    #[tokio::test]
+    async fn a_lease_lasts_until_the_program_ends_it() {
+        // Less than half of it is left, so it is renewed at once.
+        let lease = LeaseState::new(1, 3 * TIMEOUT, 2 * TIMEOUT);
+        assert!(lease.rely());
+        let end = async {
+            while !lease.is_over() && lease.left() <= TIMEOUT {
+                sleep(TTL / 20).await;
+            }
+            assert!(lease.end());
+        };
+        assert!(!reported(&lease, Ok(()), end).await);
+    }
+
+    #[tokio::test]
+    async fn a_missed_renewal_is_reported_to_a_lease_holder() {
+        let lease = begun();
+        assert!(lease.rely());
+        assert!(reported(&lease, Err(FailureCode::NoLeader), lease.ended()).await);
+        assert!(lease.is_over() && !lease.end());
+    }
+
+    #[tokio::test]
+    async fn a_waiter_keeps_its_lease_through_an_outage() {
+        let lease = begun();
+        let wait = async {
+            sleep(2 * TTL).await;
+            assert!(lease.left().is_zero() && !lease.rely() && !lease.is_over());
+        };
+        assert!(!reported(&lease, Err(FailureCode::NoLeader), wait).await);
+    }
+
+    #[tokio::test]
+    async fn a_lease_that_the_cluster_revoked_is_reported_as_ended() {
+        let lease = begun();
+        assert!(lease.rely());
+        assert!(reported(&lease, Err(FailureCode::LeaseNotFound), lease.ended()).await);
+    }
+
+    /// A cluster without a leader that reports the time of each renewal request.
+    struct Leaderless(UnboundedSender<Duration>);
+
+    impl LeaseBackend for Leaderless {
+        async fn keep(&self, _: u64, _: Duration) -> Result<(), Failure> {
+            let _ = self.0.send(now());
+            Err(Failure::new(FailureCode::NoLeader, "as planned"))
+        }
+
+        async fn revoke(&self, _: u64, _: Duration) -> Result<(), Failure> {
+            unreachable!("renewal revokes nothing")
+        }
+    }
+
+    #[tokio::test]
+    async fn a_failed_renewal_is_retried_soon() {
+        let (asked, mut times) = unbounded_channel();
+        tokio::spawn(async {
+            LeaseState::new(1, TIMEOUT, TIMEOUT).keep(&Leaderless(asked), TIMEOUT / 3).await
+        });
+        let first = timeout(TIMEOUT, times.recv()).await.unwrap().unwrap();
+        let pause = timeout(TIMEOUT, times.recv()).await.unwrap().unwrap() - first;
+        assert!(pause < TIMEOUT / 8, "{pause:?}");
+    }
+
+    #[tokio::test]
+    async fn leases_end_with_their_registry() {
+        let registry = LeaseRegistry::default();
+        let leases =
+            [1, 2, 3].map(|id| registry.register(LeaseState::new(id, TIMEOUT, Duration::ZERO)).unwrap());
+        let [held, waiting, released] = leases.each_ref().map(|lease| &lease.state);
+        assert!(held.rely() && released.rely() && released.end());
+        leases[2].set_revoked(); // the program itself revokes the lease that it has ended
+        let revoked = Mutex::new(Vec::new());
+        let revoke = |lease: raft_core::kv::LeaseId, _| {
+            revoked.lock().push(lease.0);
+            ready(Ok(0))
+        };
+        registry.close().run(TIMEOUT, revoke).await.unwrap();
+        assert!(held.is_closed() && waiting.is_closed() && !released.is_closed());
+        assert_eq!(*revoked.lock(), [1, 2]);
+        assert_eq!([held, waiting, released].map(LeaseState::lose), [true, false, false]);
+    }
+
+    #[tokio::test]
+    async fn an_unavailable_cluster_does_not_delay_closing() {
+        let registry = LeaseRegistry::default();
+        let lease = registry.register(begun()).unwrap();
+        let began = now();
+        registry.close().run(TTL, |_, _| std::future::pending()).await.unwrap_err();
+        assert!(lease.state.is_closed() && (TTL..TIMEOUT).contains(&(now() - began)));
+    }
 
     #[test]
     fn a_lease_that_is_about_to_expire_is_not_relied_on() {

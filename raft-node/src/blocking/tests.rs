@@ -6,10 +6,12 @@ use bytes::Bytes;
 use raft_core::types::NodeId;
 
 use super::*;
+use crate::NodeBuilder;
 use crate::api::value::from_json;
 use crate::client::ClientConfig;
 use crate::machine::{Committed, Machine, StateMachine};
 use crate::settings::config::{Config, Storage, parse_peers};
+use crate::store::Range;
 
 /// Returns the configuration of one of `members` nodes. The others do not exist.
 fn config(members: usize) -> Config {
@@ -26,39 +28,68 @@ fn bytes(text: &'static str) -> Value {
     Value::Bytes(Bytes::from_static(text.as_bytes()))
 }
 
-fn uses_the_store(store: &dyn Store) {
-    let call = Call::default();
-    let first = store.set("a/1", from_json(" {\"x\": 1.0} ").unwrap(), call).unwrap();
-    let second = store.set("b", bytes("\0"), call).unwrap();
+fn start(config: Config) -> Result<Node, Failure> {
+    NodeBuilder::new(config).start_blocking(Machine::store(), Call::default())
+}
+
+/// The timeout of a node's reports.
+const REPORT: Call<'_> =
+    Call { timeout: Some(Duration::from_secs(30)), consistency: None, interrupted: None };
+
+pub(crate) fn status_json(store: &BlockingStore) -> String {
+    store.call(REPORT, async |store| store.status_json().await).unwrap()
+}
+
+pub(crate) fn explain_json(store: &BlockingStore) -> String {
+    store.call(REPORT, async |store| store.explain_json().await).unwrap()
+}
+
+/// Reads the key `k` with the options of a call, as the Python and C libraries do.
+fn get_with(store: &BlockingStore, call: Call<'_>) -> Result<Option<Item>, Failure> {
+    store.call(call, async |store| store.get("k").await)
+}
+
+/// Writes the key `k` with the options of a call.
+fn set_with(store: &BlockingStore, call: Call<'_>) -> Result<Written, Failure> {
+    store.call(call, async |store| store.set("k", bytes("x")).await)
+}
+
+fn keys(store: &BlockingStore, prefix: &str) -> Vec<Bytes> {
+    let range = Range::new(crate::store::prefix(prefix)).keys_only();
+    store.range(range).unwrap().items.into_iter().map(|item| item.key).collect()
+}
+
+fn uses_the_store(store: &BlockingStore) {
+    let first = store.set("a/1", from_json(" {\"x\": 1.0} ").unwrap()).unwrap();
+    let second = store.set("b", bytes("\0")).unwrap();
     assert!(first.revision < second.revision);
-    let item = store.get("a/1", call).unwrap().unwrap();
+    let item = store.get("a/1").unwrap().unwrap();
     assert_eq!(
         item,
         Item { value: Value::Json(Bytes::from_static(b"{\"x\": 1.0}")), revision: first.revision }
     );
-    assert_eq!(store.get("b", call).unwrap().unwrap().value, bytes("\0"));
-    assert_eq!(store.get("c", call).unwrap(), None);
-    assert_eq!(store.keys("", call).unwrap(), ["a/1", "b"]);
-    assert_eq!(store.keys("a/", call).unwrap(), ["a/1"]);
-    assert!(store.delete("b", call).unwrap().deleted);
-    assert!(!store.delete("b", call).unwrap().deleted);
-    let status: serde_json::Value = serde_json::from_str(&store.status(call).unwrap()).unwrap();
+    assert_eq!(store.get("b").unwrap().unwrap().value, bytes("\0"));
+    assert_eq!(store.get("c").unwrap(), None);
+    assert_eq!(keys(store, ""), ["a/1", "b"]);
+    assert_eq!(keys(store, "a/"), ["a/1"]);
+    assert!(store.delete("b").unwrap().deleted);
+    assert!(!store.delete("b").unwrap().deleted);
+    let status: serde_json::Value = serde_json::from_str(&status_json(store)).unwrap();
     assert_eq!((&status["state"], &status["keys"]), (&"leader".into(), &1.into()));
-    let explanation: serde_json::Value = serde_json::from_str(&store.explain(call).unwrap()).unwrap();
+    let explanation: serde_json::Value = serde_json::from_str(&explain_json(store)).unwrap();
     assert_eq!(explanation["ok"], true);
-    store.delete("a/1", call).unwrap();
+    store.delete("a/1").unwrap();
 }
 
-fn watches_the_store(store: &dyn Store) {
+fn watches_the_store(store: &BlockingStore) {
     let call = Call::default();
     let soon = Call { timeout: Some(Duration::from_millis(20)), ..call };
     let keys = Keys::starting_with(b"w/");
-    let watcher =
-        store.watch(WatchRequest { keys: keys.clone(), since: None, previous: true }, call).unwrap();
+    let watcher = store.watch_with(WatchRequest { keys: keys.clone(), since: None, previous: true }).unwrap();
     assert_eq!(watcher.next(soon).unwrap(), None);
-    store.set("w", bytes("x"), call).unwrap();
-    let set = store.set("w/1", Value::Json("null".into()), call).unwrap();
-    let deleted = store.delete("w/1", call).unwrap();
+    store.set("w", bytes("x")).unwrap();
+    let set = store.set("w/1", Value::Json("null".into())).unwrap();
+    let deleted = store.delete("w/1").unwrap();
     let first = watcher.next(call).unwrap().unwrap();
     assert_eq!((first.revision, &first.changes[0].now.key[..]), (set.revision, &b"w/1"[..]));
     assert_eq!(first.changes[0].now.value, Some(Value::Json("null".into())));
@@ -70,26 +101,26 @@ fn watches_the_store(store: &dyn Store) {
     assert!(watcher.revision() >= second.revision);
 
     let request = watch_request(&format!("/api/watch?key=w/1&since={}", first.revision)).unwrap();
-    let json = store.watch(request, call).unwrap().next_json(call).unwrap().unwrap();
+    let json = store.watch_with(request).unwrap().next_json(call).unwrap().unwrap();
     let json: serde_json::Value = serde_json::from_str(&json).unwrap();
     assert_eq!(json["revision"], second.revision.0);
     assert_eq!(json["changes"][0]["delete"]["key"], "w/1");
 
     let future = WatchRequest { keys, since: Some(raft_core::types::LogIndex(1 << 40)), previous: false };
-    let refused = store.watch(future, call).unwrap_err();
+    let refused = store.watch_with(future).unwrap_err();
     assert_eq!(refused.code, FailureCode::BadRequest, "{refused}");
-    store.delete("w", call).unwrap();
+    store.delete("w").unwrap();
 }
 
-fn refuses_what_cannot_be_used(store: &dyn Store) {
+fn refuses_what_cannot_be_used(store: &BlockingStore) {
     let call = Call::default();
     let zero = Call { timeout: Some(Duration::ZERO), ..call };
     for refused in [
-        store.set("", bytes("x"), call).unwrap_err(),
-        store.set(&"k".repeat(5000), bytes("x"), call).unwrap_err(),
-        store.set("k", bytes("x"), zero).unwrap_err(),
-        store.get("", call).unwrap_err(),
-        store.get("k", zero).unwrap_err(),
+        store.set("", bytes("x")).unwrap_err(),
+        store.set(&"k".repeat(5000), bytes("x")).unwrap_err(),
+        set_with(store, zero).unwrap_err(),
+        store.get("").unwrap_err(),
+        get_with(store, zero).unwrap_err(),
         from_json("{").map_err(Failure::from).unwrap_err(),
         from_json("1 2").map_err(Failure::from).unwrap_err(),
         from_json(r#""\ud800""#).map_err(Failure::from).unwrap_err(),
@@ -97,9 +128,9 @@ fn refuses_what_cannot_be_used(store: &dyn Store) {
         assert_eq!(refused.code, FailureCode::BadRequest, "{refused}");
     }
     let large = Value::Bytes(Bytes::from(vec![0; 2 << 20]));
-    assert_eq!(store.set("k", large, call).unwrap_err().code, FailureCode::TooLarge);
+    assert_eq!(store.set("k", large).unwrap_err().code, FailureCode::TooLarge);
     let long = Call { timeout: Some(Duration::MAX), ..call };
-    assert_eq!(store.get("k", long).unwrap(), None);
+    assert_eq!(get_with(store, long).unwrap(), None);
 }
 
 /// Queries need no encoding, except of characters with a meaning.
@@ -120,7 +151,7 @@ fn serves_queries(requests: &dyn Requests) {
 }
 
 /// The cluster has one member, `n0`.
-fn serves_operators(cluster: &impl Cluster) {
+fn serves_operators(cluster: &(impl Administration + Requests)) {
     let call = Call::default();
     assert_eq!(cluster.transfer(Some("n0"), call).unwrap(), "n0");
     assert_eq!(cluster.transfer(None, call).unwrap_err().code, FailureCode::Conflict);
@@ -149,10 +180,9 @@ fn serves_operators(cluster: &impl Cluster) {
 fn a_node_and_a_client_behave_alike() {
     let config = config(1);
     let endpoints = vec![config.advertised()];
-    let node = Node::start(config).unwrap();
+    let node = start(config).unwrap();
     let client = Client::new(ClientConfig { endpoints, ..ClientConfig::default() }).unwrap();
-    let stores: [&dyn Store; 2] = [&node, &client];
-    for store in stores {
+    for store in &[node.store(), client.store()] {
         uses_the_store(store);
         watches_the_store(store);
         refuses_what_cannot_be_used(store);
@@ -165,9 +195,9 @@ fn a_node_and_a_client_behave_alike() {
     assert_eq!(needs_http.message, "GET /api/watch is not offered as a request: use the call that watches");
     node.stop(Call::default()).unwrap();
     node.stop(Call::default()).unwrap();
-    let after = node.set("k", bytes("x"), Call::default()).unwrap_err();
+    let after = node.store().set("k", bytes("x")).unwrap_err();
     assert_eq!(after.code, FailureCode::ShuttingDown, "{after}");
-    let gone = client.get("k", Call { timeout: Some(Duration::from_millis(200)), ..Call::default() });
+    let gone = client.store().with_timeout(Duration::from_millis(200)).get("k");
     let gone = gone.unwrap_err();
     assert_eq!(gone.code, FailureCode::Unreachable, "{gone}");
     assert_eq!(gone.endpoints.len(), 1);
@@ -175,20 +205,20 @@ fn a_node_and_a_client_behave_alike() {
 
 #[test]
 fn without_a_leader_a_call_ends_at_its_deadline() {
-    let node = Node::start(config(3)).unwrap();
+    let node = start(config(3)).unwrap();
     let call = Call { timeout: Some(Duration::from_millis(200)), ..Call::default() };
     let begun = Instant::now();
-    for failure in [node.set("k", bytes("x"), call).unwrap_err(), node.get("k", call).unwrap_err()] {
+    for failure in [set_with(&node.store(), call).unwrap_err(), get_with(&node.store(), call).unwrap_err()] {
         assert_eq!(failure.code, FailureCode::NoLeader, "{failure}");
         assert!(!failure.maybe_happened());
     }
     assert!(begun.elapsed() >= Duration::from_millis(400));
-    assert!(node.explain(Call::default()).unwrap().contains("peer_unreachable"));
+    assert!(explain_json(&node.store()).contains("peer_unreachable"));
 }
 
 #[test]
 fn a_call_can_be_interrupted() {
-    let node = Node::start(config(3)).unwrap();
+    let node = start(config(3)).unwrap();
     let asked = Cell::new(0);
     let interrupted = || {
         asked.set(asked.get() + 1);
@@ -196,27 +226,27 @@ fn a_call_can_be_interrupted() {
     };
     let call =
         Call { timeout: Some(Duration::from_secs(60)), interrupted: Some(&interrupted), ..Call::default() };
-    assert_eq!(node.get("k", call).unwrap_err().code, FailureCode::Interrupted);
+    assert_eq!(get_with(&node.store(), call).unwrap_err().code, FailureCode::Interrupted);
     assert_eq!(asked.get(), 3);
 }
 
 #[test]
 fn a_signal_handler_may_stop_the_node_that_a_call_waits_for() {
-    let node = Node::start(config(3)).unwrap();
+    let node = start(config(3)).unwrap();
     let handler = || {
         node.stop(Call::default()).unwrap();
         false
     };
     let call =
         Call { timeout: Some(Duration::from_secs(60)), interrupted: Some(&handler), ..Call::default() };
-    assert_eq!(node.get("k", call).unwrap_err().code, FailureCode::ShuttingDown);
+    assert_eq!(get_with(&node.store(), call).unwrap_err().code, FailureCode::ShuttingDown);
 }
 
 #[test]
 fn a_node_says_that_its_own_process_has_the_port() {
     let first = config(1);
-    let _node = Node::start(first.clone()).unwrap();
-    let failure = Node::start(first).unwrap_err();
+    let _node = start(first.clone()).unwrap();
+    let failure = start(first).unwrap_err();
     assert_eq!(failure.code, FailureCode::Listen);
     assert!(failure.message.contains("this very process"), "{failure}");
 }
@@ -230,33 +260,33 @@ fn a_start_can_be_cancelled() {
         let config = config(1);
         let (given_up, wait) = std::sync::mpsc::channel();
         let slow = config.clone();
-        let start = move || {
+        let begin = move || {
             wait.recv().unwrap();
-            crate::node::Node::start(slow)
+            NodeBuilder::new(slow).start(Machine::store())
         };
-        let failure = Node::start_through(start, call).unwrap_err();
+        let failure = Node::start_through(begin, call).unwrap_err();
         assert_eq!(failure.code, code, "{failure}");
         given_up.send(()).unwrap();
         // The node that started too late releases the port.
         let deadline = Instant::now() + Duration::from_secs(20);
         let node = loop {
-            match Node::start_by(config.clone(), Call::default()) {
+            match start(config.clone()) {
                 Ok(node) => break node,
                 Err(failure) => assert_eq!(failure.code, FailureCode::Listen, "{failure}"),
             }
             assert!(Instant::now() < deadline);
         };
-        node.set("k", bytes("x"), Call::default()).unwrap();
+        node.store().set("k", bytes("x")).unwrap();
     }
 }
 
 #[test]
 fn inside_an_async_runtime_a_call_is_refused_and_a_drop_does_not_wait() {
-    let node = Node::start(config(1)).unwrap();
+    let node = start(config(1)).unwrap();
     let inner = node.inner().clone();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async {
-        let refused = node.get("k", Call::default()).unwrap_err();
+        let refused = node.store().get("k").unwrap_err();
         assert_eq!(refused.code, FailureCode::BadRequest, "{refused}");
         node.members(Call::default()).expect("it does not wait");
         drop(node);
@@ -286,8 +316,9 @@ impl Drop for Lasting {
 #[test]
 fn async_code_does_not_wait_for_the_end_of_a_node_that_it_drops() {
     let (end, reported) = std::sync::mpsc::channel();
-    let node =
-        Node::start_with(config(1), Machine::new("lasting", Lasting(reported)), Call::default()).unwrap();
+    let node = NodeBuilder::new(config(1))
+        .start_blocking(Machine::new("lasting", Lasting(reported)), Call::default())
+        .unwrap();
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).build().unwrap();
     let begun = Instant::now();
     runtime.block_on(async { drop(node) });
@@ -297,10 +328,10 @@ fn async_code_does_not_wait_for_the_end_of_a_node_that_it_drops() {
 
 #[test]
 fn a_call_works_in_every_thread_of_a_runtime_that_may_block() {
-    let node = std::sync::Arc::new(Node::start(config(1)).unwrap());
+    let node = std::sync::Arc::new(start(config(1)).unwrap());
     let get = |node: &std::sync::Arc<Node>| {
         let node = std::sync::Arc::clone(node);
-        move || assert_eq!(node.get("k", Call::default()).unwrap(), None)
+        move || assert_eq!(node.store().get("k").unwrap(), None)
     };
     let alone = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     alone.block_on(async { tokio::task::spawn_blocking(get(&node)).await }).unwrap();
@@ -316,9 +347,9 @@ fn a_call_works_in_every_thread_of_a_runtime_that_may_block() {
         let all_keys = WatchRequest { keys: Keys::starting_with(b""), since: None, previous: false };
         let in_local_set = async {
             get(&node)();
-            assert_eq!(client.get("k", Call::default()).unwrap(), None);
+            assert_eq!(client.store().get("k").unwrap(), None);
             // Its time passes there too.
-            assert_eq!(node.watch(all_keys, Call::default()).unwrap().next(hasty).unwrap(), None);
+            assert_eq!(node.store().watch_with(all_keys).unwrap().next(hasty).unwrap(), None);
         };
         tokio::task::LocalSet::new().run_until(in_local_set).await;
     });
@@ -327,21 +358,21 @@ fn a_call_works_in_every_thread_of_a_runtime_that_may_block() {
 #[test]
 fn a_start_that_nothing_can_wait_for_does_not_begin() {
     let (begun, begins) = std::sync::mpsc::channel::<()>();
-    let start = move || {
+    let begin = move || {
         begun.send(()).unwrap();
-        crate::node::Node::start(config(1))
+        NodeBuilder::new(config(1)).start(Machine::store())
     };
     let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
-    let refused = runtime.block_on(async { Node::start_through(start, Call::default()) }).unwrap_err();
+    let refused = runtime.block_on(async { Node::start_through(begin, Call::default()) }).unwrap_err();
     assert_eq!(refused.code, FailureCode::BadRequest, "{refused}");
     assert!(begins.recv().is_err());
 }
 
 #[test]
 fn another_thread_can_stop_a_watch() {
-    let node = Node::start(config(1)).unwrap();
+    let node = start(config(1)).unwrap();
     let request = WatchRequest { keys: Keys::starting_with(b""), since: None, previous: false };
-    let watcher = node.watch(request, Call::default()).unwrap();
+    let watcher = node.store().watch_with(request).unwrap();
     std::thread::scope(|scope| {
         let next = scope.spawn(|| watcher.next(Call::default()).unwrap_err());
         std::thread::sleep(Duration::from_millis(50));
@@ -353,11 +384,11 @@ fn another_thread_can_stop_a_watch() {
 
 #[test]
 fn a_watcher_of_idle_keys_resumes_from_the_latest_revision() {
-    let node = Node::start(config(1)).unwrap();
+    let node = start(config(1)).unwrap();
     let soon = Call { timeout: Some(Duration::from_millis(20)), ..Call::default() };
     let request = WatchRequest { keys: Keys::One("quiet".into()), since: None, previous: false };
-    let watcher = node.watch(request, Call::default()).unwrap();
-    let other = node.set("other", bytes("x"), Call::default()).unwrap();
+    let watcher = node.store().watch_with(request).unwrap();
+    let other = node.store().set("other", bytes("x")).unwrap();
     let is_there = (0..500).any(|_| {
         assert_eq!(watcher.next(soon).unwrap(), None);
         watcher.revision() == other.revision
@@ -367,11 +398,10 @@ fn a_watcher_of_idle_keys_resumes_from_the_latest_revision() {
 
 #[test]
 fn threads_write_through_one_node_at_a_time() {
-    let node = Node::start(config(1)).unwrap();
+    let node = start(config(1)).unwrap();
     let mut revisions: Vec<_> = std::thread::scope(|scope| {
-        let writers: Vec<_> = (0..8)
-            .map(|_| scope.spawn(|| node.set("k", bytes("x"), Call::default()).unwrap().revision))
-            .collect();
+        let writers: Vec<_> =
+            (0..8).map(|_| scope.spawn(|| node.store().set("k", bytes("x")).unwrap().revision)).collect();
         writers.into_iter().map(|writer| writer.join().unwrap()).collect()
     });
     revisions.sort();
@@ -384,8 +414,8 @@ fn threads_write_through_one_node_at_a_time() {
 fn a_stopped_node_leaves_no_descriptor_of_its_port() {
     let config = config(1);
     for _ in 0..3 {
-        let node = Node::start(config.clone()).unwrap();
-        node.set("k", bytes("x"), Call::default()).unwrap();
+        let node = start(config.clone()).unwrap();
+        node.store().set("k", bytes("x")).unwrap();
         drop(node);
         drop(TcpListener::bind(("127.0.0.1", config.port)).unwrap());
     }
@@ -405,7 +435,7 @@ fn a_client_can_be_stopped_during_calls() {
             false
         };
         let timeout = Some(Duration::from_secs(60));
-        client.set("k", bytes("v"), Call { timeout, interrupted: Some(&interrupted), ..Call::default() })
+        set_with(&client.store(), Call { timeout, interrupted: Some(&interrupted), ..Call::default() })
     };
     std::thread::scope(|scope| {
         let waiting: Vec<_> = (0..3).map(|_| scope.spawn(set)).collect();
@@ -420,11 +450,11 @@ fn a_client_can_be_stopped_during_calls() {
 
 #[test]
 fn a_watch_waits_for_a_leader_as_long_as_its_call_says() {
-    let node = Node::start(Config { request_timeout: Duration::from_millis(100), ..config(3) }).unwrap();
+    let node = start(Config { request_timeout: Duration::from_millis(100), ..config(3) }).unwrap();
     let request = WatchRequest { keys: Keys::starting_with(b""), since: None, previous: false };
     let begun = Instant::now();
     let interrupted = || begun.elapsed() > Duration::from_millis(600);
     let call =
         Call { timeout: Some(Duration::from_secs(60)), interrupted: Some(&interrupted), ..Call::default() };
-    assert_eq!(node.watch(request, call).unwrap_err().code, FailureCode::Interrupted);
+    assert_eq!(node.store().watch_raw(request, call).unwrap_err().code, FailureCode::Interrupted);
 }

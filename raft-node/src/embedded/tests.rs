@@ -8,6 +8,7 @@ use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use socket2::{Domain, Socket, Type};
 
+use crate::NodeBuilder;
 use crate::config::Storage;
 use crate::core::types::LogIndex;
 use crate::machine::{Bytes, Committed};
@@ -93,27 +94,27 @@ async fn each_proposal_is_applied_once_while_leaders_crash() {
 }
 
 #[tokio::test]
-async fn a_session_applies_keys_and_bytes_once_while_the_leader_crashes() {
+async fn a_store_applies_keys_and_bytes_once_while_the_leader_crashes() {
     let counters = testing::start(3, Counter::default).await.unwrap();
     let leader = counters.leader().await.unwrap();
-    let session = counters[(leader + 1) % 3].session();
+    let store = counters[(leader + 1) % 3].store();
     let write = async |key: String| {
         for _ in 0..10 {
-            session.set(&key, Value::Json("1".into())).await.unwrap();
-            session.propose_on(Some("counter"), "1".into()).await.unwrap();
+            store.set(&key, Value::Json("1".into())).await.unwrap();
+            store.propose(Some("counter"), "1".into()).await.unwrap();
         }
     };
     let crash = async {
-        while session.query_on(None, "null".into()).await.unwrap() == "0" {}
+        while store.query(None, "null".into()).await.unwrap() == "0" {}
         counters.crash(leader).await;
     };
     tokio::join!(join_all((0..16).map(|n| write(n.to_string()))), crash);
-    assert_eq!(session.query_on(None, "null".into()).await.unwrap(), "160");
-    let listed = session.request(crate::api::Request::Get { path: "/api/keys" }).await.unwrap();
+    assert_eq!(store.query(None, "null".into()).await.unwrap(), "160");
+    let listed = store.request(crate::api::Request::Get { path: "/api/keys" }).await.unwrap();
     assert_eq!(listed.matches(r#""version":10"#).count(), 16, "{listed}");
-    session.delete("0").await.unwrap();
-    assert!(session.get("0").await.unwrap().is_none());
-    assert_eq!(session.keys("").await.unwrap().len(), 15);
+    store.delete("0").await.unwrap();
+    assert!(store.get("0").await.unwrap().is_none());
+    assert_eq!(store.range(crate::store::prefix("")).await.unwrap().items.len(), 15);
 }
 
 /// Answers with the bits of all floats so far.
@@ -193,7 +194,7 @@ async fn a_cluster_that_cannot_start_says_why() {
 /// The paused clock advances whenever the test waits for the node's thread.
 #[tokio::test(start_paused = true)]
 async fn a_node_reports_its_leader_and_metrics_until_the_last_clone_is_dropped() {
-    let counter = Replicated::start(alone(), Counter::default()).unwrap();
+    let counter = NodeBuilder::new(alone()).start_replicated::<Counter>(Counter::default()).unwrap();
     let node = counter.node().clone();
     node.ready(Duration::MAX).await.unwrap();
     assert_eq!(counter.propose(&5).await, Ok(5));
@@ -248,7 +249,9 @@ impl App for Batches {
 #[tokio::test]
 async fn commands_that_are_committed_together_are_one_batch() {
     let longest = Arc::<AtomicUsize>::default();
-    let batches = Replicated::start(alone(), Batches { sum: 0, longest: longest.clone() }).unwrap();
+    let batches = NodeBuilder::new(alone())
+        .start_replicated::<Batches>(Batches { sum: 0, longest: longest.clone() })
+        .unwrap();
     let results = join_all((0..1000).map(|_| batches.propose(&1))).await;
     let mut results: Vec<u64> = results.into_iter().map(Result::unwrap).collect();
     results.sort_unstable();

@@ -8,8 +8,10 @@ use raft_core::types::{LogIndex, NodeId, Term};
 use serde::{Deserialize, Serialize};
 
 use super::{App, Committed, Hosted, Machine, StateMachine};
+use crate::NodeBuilder;
 use crate::api::error::RequestError;
-use crate::blocking::{Administration, AppClient, Call, FailureCode, Node, Replicated, Store};
+use crate::blocking::tests::{explain_json, status_json};
+use crate::blocking::{Administration, AppClient, Call, FailureCode, Node, Replicated};
 use crate::client::ClientConfig;
 use crate::settings::config::{Config, Storage};
 
@@ -55,8 +57,10 @@ impl App for Sum {
     }
 }
 
+const TIMEOUT: Duration = Duration::from_secs(20);
+
 fn patient() -> Call<'static> {
-    Call { timeout: Some(Duration::from_secs(20)), ..Call::default() }
+    Call { timeout: Some(TIMEOUT), ..Call::default() }
 }
 
 /// Returns the configurations of nodes that form a cluster.
@@ -77,6 +81,10 @@ pub(crate) fn cluster(ids: &[&str], dir: &Path) -> Vec<Config> {
         .collect()
 }
 
+fn start_app<A: App>(config: Config, first: A) -> Result<Replicated<A>, crate::Failure> {
+    NodeBuilder::new(config).start_blocking_replicated(first)
+}
+
 fn until(what: &str, mut condition: impl FnMut() -> bool) {
     let begun = Instant::now();
     while !condition() {
@@ -89,7 +97,7 @@ fn until(what: &str, mut condition: impl FnMut() -> bool) {
 fn a_cluster_replicates_a_type_through_snapshots_and_restarts() {
     let dir = tempfile::tempdir().unwrap();
     let configs = cluster(&["a", "b", "c"], dir.path());
-    let start = |config: &Config| Replicated::start(config.clone(), Sum::default()).unwrap();
+    let start = |config: &Config| start_app(config.clone(), Sum::default()).unwrap();
     let mut nodes: Vec<Replicated<Sum>> = configs.iter().map(start).collect();
     assert_eq!(nodes[0].propose(&2, patient()).unwrap(), Ok(2));
     assert_eq!(nodes[1].propose(&3, patient()).unwrap(), Ok(5));
@@ -102,7 +110,7 @@ fn a_cluster_replicates_a_type_through_snapshots_and_restarts() {
     for node in &nodes {
         assert_eq!(node.query(&(), patient()).unwrap(), (9, 0));
     }
-    let status = nodes[0].node().status(patient()).unwrap();
+    let status = status_json(&nodes[0].node().store());
     assert!(status.contains(r#""state_machine":{"name":"sum","version":1,"latest_version":1}"#), "{status}");
 }
 
@@ -111,13 +119,18 @@ fn the_version_rises_once_all_members_support_it() {
     let dir = tempfile::tempdir().unwrap();
     let configs = cluster(&["a", "b"], dir.path());
     let start = |config: &Config, version| {
-        Node::start_with(config.clone(), Machine::from(Sum::default()).with_version(version), patient())
+        NodeBuilder::new(config.clone())
+            .start_blocking(Machine::from(Sum::default()).with_version(version), patient())
             .unwrap()
     };
     let ask = |node: &Node| -> (i64, u32) {
-        serde_json::from_slice(&node.query(Bytes::from_static(b"null"), patient()).unwrap()).unwrap()
+        serde_json::from_slice(
+            &node.store().with_timeout(TIMEOUT).query(None, Bytes::from_static(b"null")).unwrap(),
+        )
+        .unwrap()
     };
-    let add = |node: &Node| node.propose(Bytes::from_static(b"1"), patient()).unwrap();
+    let add =
+        |node: &Node| node.store().with_timeout(TIMEOUT).propose(None, Bytes::from_static(b"1")).unwrap();
     let a = start(&configs[0], 1);
     let b = start(&configs[1], 2);
     assert_eq!(add(&a), r#"{"Ok":1}"#);
@@ -126,9 +139,11 @@ fn the_version_rises_once_all_members_support_it() {
     until("the version rises", || ask(&a).1 == 2);
     assert_eq!(add(&a), r#"{"Ok":3}"#);
     drop(a);
-    let refused = Node::start_with(configs[0].clone(), Machine::from(Sum::default()), patient()).unwrap_err();
+    let refused = NodeBuilder::new(configs[0].clone())
+        .start_blocking(Machine::from(Sum::default()), patient())
+        .unwrap_err();
     assert!(refused.message.contains("run code that has it"), "{refused}");
-    assert!(!b.status(patient()).unwrap().contains("failed"));
+    assert!(!status_json(&b.store()).contains("failed"));
 }
 
 /// [`Sum`] before and after a version that adds a command.
@@ -192,24 +207,25 @@ impl App for VersionedCounter<2> {
 fn a_new_command_waits_for_its_version_and_stops_no_node() {
     let dir = tempfile::tempdir().unwrap();
     let configs = cluster(&["a", "b"], dir.path());
-    let a = Replicated::start(configs[0].clone(), VersionedCounter::<1>::default()).unwrap();
-    let b = Replicated::start(configs[1].clone(), VersionedCounter::<2>::default()).unwrap();
+    let a = start_app(configs[0].clone(), VersionedCounter::<1>::default()).unwrap();
+    let b = start_app(configs[1].clone(), VersionedCounter::<2>::default()).unwrap();
     assert_eq!(b.propose(&CommandV2::Add(5), patient()).unwrap(), 5);
     let refused = b.propose(&CommandV2::Clear, patient()).unwrap_err();
     assert_eq!(refused.code, FailureCode::BadRequest);
     assert!(refused.message.contains("needs version 2 of the state machine tally"), "{refused}");
     // Serde's error message lists the commands that the code knows.
     for (node, known) in [(a.node(), "expected `Add`"), (b.node(), "expected `Add` or `Clear`")] {
-        let unknown = node.propose(Bytes::from_static(b"\"Sub\""), patient()).unwrap_err();
+        let unknown =
+            node.store().with_timeout(TIMEOUT).propose(None, Bytes::from_static(b"\"Sub\"")).unwrap_err();
         assert!(unknown.message.contains(known), "{unknown}");
     }
     for node in [a.node(), b.node()] {
-        assert_eq!(node.query(Bytes::from_static(b"null"), patient()).unwrap(), "5");
-        let query = node.query(Bytes::from_static(b"1"), patient()).unwrap_err();
+        assert_eq!(node.store().with_timeout(TIMEOUT).query(None, Bytes::from_static(b"null")).unwrap(), "5");
+        let query = node.store().with_timeout(TIMEOUT).query(None, Bytes::from_static(b"1")).unwrap_err();
         assert!(query.message.contains("the query cannot be read"), "{query}");
     }
     drop(a);
-    let a = Replicated::start(configs[0].clone(), VersionedCounter::<2>::default()).unwrap();
+    let a = start_app(configs[0].clone(), VersionedCounter::<2>::default()).unwrap();
     until("the version rises", || b.propose(&CommandV2::Clear, patient()).is_ok_and(|now| now == 0));
     assert_eq!(
         a.propose(&CommandV2::Clear, patient()).unwrap(),
@@ -222,8 +238,8 @@ fn a_new_command_waits_for_its_version_and_stops_no_node() {
 fn a_command_whose_version_cannot_be_checked_is_not_sent() {
     let dir = tempfile::tempdir().unwrap();
     let configs = cluster(&["a", "b"], dir.path());
-    let a = Replicated::start(configs[0].clone(), VersionedCounter::<1>::default()).unwrap();
-    let b = Replicated::start(configs[1].clone(), VersionedCounter::<2>::default()).unwrap();
+    let a = start_app(configs[0].clone(), VersionedCounter::<1>::default()).unwrap();
+    let b = start_app(configs[1].clone(), VersionedCounter::<2>::default()).unwrap();
     assert_eq!(b.propose(&CommandV2::Add(5), patient()).unwrap(), 5);
     drop(a);
     let hasty = Call { timeout: Some(Duration::from_millis(50)), ..Call::default() };
@@ -276,10 +292,10 @@ notes!(true, Long);
 fn code_that_cannot_read_earlier_commands_loses_none() {
     let dir = tempfile::tempdir().unwrap();
     let config = alone(dir.path());
-    let old = Replicated::start(config.clone(), Notes::<false>::default()).unwrap();
+    let old = start_app(config.clone(), Notes::<false>::default()).unwrap();
     assert_eq!(old.propose(&Short { text: "kept".to_owned() }, patient()).unwrap(), 1);
     drop(old);
-    let new = Replicated::start(config.clone(), Notes::<true>::default()).unwrap();
+    let new = start_app(config.clone(), Notes::<true>::default()).unwrap();
     let why = new.query(&(), patient()).unwrap_err().message;
     for part in
         ["command ", " of the log cannot be read by this code", "missing field `memo`", "serde(default)"]
@@ -287,7 +303,7 @@ fn code_that_cannot_read_earlier_commands_loses_none() {
         assert!(why.contains(part), "{part}: {why}");
     }
     drop(new);
-    let old = Replicated::start(config, Notes::<false>::default()).unwrap();
+    let old = start_app(config, Notes::<false>::default()).unwrap();
     assert_eq!(old.query(&(), patient()).unwrap(), ["kept"]);
 }
 
@@ -323,7 +339,7 @@ impl App for VersionedList {
 fn a_snapshot_that_cannot_be_read_does_not_replace_the_log() {
     let dir = tempfile::tempdir().unwrap();
     let config = alone(dir.path());
-    let start = Replicated::start;
+    let start = start_app;
     let node = start(config.clone(), VersionedList::default()).unwrap();
     node.propose(&None, patient()).unwrap();
     let refused = node.node().snapshot(patient()).unwrap_err();
@@ -365,8 +381,7 @@ impl App for PanickingApp {
 
 #[test]
 fn a_bad_query_or_result_stops_no_node() {
-    let node =
-        Replicated::start(Config::for_tests(NodeId::new("a").unwrap()), PanickingApp::default()).unwrap();
+    let node = start_app(Config::for_tests(NodeId::new("a").unwrap()), PanickingApp::default()).unwrap();
     assert_eq!(node.propose(&0, patient()).unwrap(), BTreeMap::new());
     for (query, why) in [(1, "cannot be encoded as JSON"), (2, "index out of bounds")] {
         let failed = node.query(&query, patient()).unwrap_err();
@@ -398,18 +413,20 @@ impl StateMachine for UnresponsiveMachine {
 #[test]
 fn any_state_machine_may_fail_a_query() {
     let config = Config::for_tests(NodeId::new("a").unwrap());
-    let node = Node::start_with(config, Machine::new("mute", UnresponsiveMachine), patient()).unwrap();
-    let failed = node.query(Bytes::new(), patient()).unwrap_err();
+    let node = NodeBuilder::new(config)
+        .start_blocking(Machine::new("mute", UnresponsiveMachine), patient())
+        .unwrap();
+    let failed = node.store().with_timeout(TIMEOUT).query(None, Bytes::new()).unwrap_err();
     assert_eq!(failed.code, FailureCode::BadRequest);
     assert!(failed.message.contains("mute could not answer: it says nothing"), "{failed}");
-    assert_eq!(node.propose(Bytes::from_static(b"x"), patient()).unwrap(), "x");
+    assert_eq!(node.store().with_timeout(TIMEOUT).propose(None, Bytes::from_static(b"x")).unwrap(), "x");
 }
 
 #[test]
 fn a_command_of_the_store_cannot_be_put_into_the_log_of_a_state_machine() {
     let dir = tempfile::tempdir().unwrap();
     let config = cluster(&["a", "b"], dir.path()).remove(0);
-    let node = Replicated::start(config, Sum::default()).unwrap();
+    let node = start_app(config, Sum::default()).unwrap();
     let command = raft_core::entry::Command { session: None, data: Bytes::from_static(b"x") };
     let entry = raft_core::entry::Entry {
         index: LogIndex(1),
@@ -434,13 +451,14 @@ fn a_command_of_the_store_cannot_be_put_into_the_log_of_a_state_machine() {
 fn nodes_with_another_state_machine_are_refused() {
     let dir = tempfile::tempdir().unwrap();
     let configs = cluster(&["a", "b"], dir.path());
-    let sum = Replicated::start(configs[0].clone(), Sum::default()).unwrap();
-    let store = Node::start(configs[1].clone()).unwrap();
+    let sum = start_app(configs[0].clone(), Sum::default()).unwrap();
+    let store =
+        NodeBuilder::new(configs[1].clone()).start_blocking(Machine::store(), Call::default()).unwrap();
     until("both say so", || {
-        store.explain(patient()).unwrap().contains("the state machine sum")
-            && sum.node().explain(patient()).unwrap().contains("the key-value store")
+        explain_json(&store.store()).contains("the state machine sum")
+            && explain_json(&sum.node().store()).contains("the key-value store")
     });
-    let propose = store.propose(Bytes::new(), patient()).unwrap_err();
+    let propose = store.store().with_timeout(TIMEOUT).propose(None, Bytes::new()).unwrap_err();
     assert_eq!(propose.code, FailureCode::OtherStateMachine);
 }
 
@@ -452,33 +470,43 @@ fn alone(dir: &Path) -> Config {
 fn a_data_directory_belongs_to_one_state_machine() {
     let dir = tempfile::tempdir().unwrap();
     let config = alone(dir.path());
-    let sum = Replicated::start(config.clone(), Sum::default()).unwrap();
+    let sum = start_app(config.clone(), Sum::default()).unwrap();
     assert_eq!(sum.propose(&1, patient()).unwrap(), Ok(1));
     drop(sum);
-    let refused = Node::start(config.clone()).unwrap_err();
+    let refused =
+        NodeBuilder::new(config.clone()).start_blocking(Machine::store(), Call::default()).unwrap_err();
     assert_eq!(refused.code, FailureCode::DataDirectory);
     let other = Machine::from(Sum::default()).named("total");
-    let refused = Node::start_with(config, other, patient()).unwrap_err();
+    let refused = NodeBuilder::new(config).start_blocking(other, patient()).unwrap_err();
     assert!(refused.message.contains("the log belongs to the state machine sum"), "{refused}");
 }
 
 #[test]
 fn a_panic_names_the_command_and_the_remedy() {
     let dir = tempfile::tempdir().unwrap();
-    let node = Node::start_with(alone(dir.path()), Machine::from(Sum::default()), patient()).unwrap();
-    assert_eq!(node.propose(Bytes::from_static(b"1"), patient()).unwrap(), r#"{"Ok":1}"#);
-    assert!(node.propose(Bytes::from_static(b"666"), patient()).is_err());
-    let text = || node.query(Bytes::from_static(b"null"), patient()).unwrap_err();
-    until("the node fails", || node.query(Bytes::from_static(b"null"), patient()).is_err());
+    let node =
+        NodeBuilder::new(alone(dir.path())).start_blocking(Machine::from(Sum::default()), patient()).unwrap();
+    assert_eq!(
+        node.store().with_timeout(TIMEOUT).propose(None, Bytes::from_static(b"1")).unwrap(),
+        r#"{"Ok":1}"#
+    );
+    assert!(node.store().with_timeout(TIMEOUT).propose(None, Bytes::from_static(b"666")).is_err());
+    let text = || node.store().with_timeout(TIMEOUT).query(None, Bytes::from_static(b"null")).unwrap_err();
+    until("the node fails", || {
+        node.store().with_timeout(TIMEOUT).query(None, Bytes::from_static(b"null")).is_err()
+    });
     let message = text().message;
     for part in ["the state machine sum panicked", "a bad number", "restart every node with it"] {
         assert!(message.contains(part), "{part}: {message}");
     }
-    assert_eq!(node.propose(Bytes::from_static(b"1"), patient()).unwrap_err().message, message);
+    assert_eq!(
+        node.store().with_timeout(TIMEOUT).propose(None, Bytes::from_static(b"1")).unwrap_err().message,
+        message
+    );
     assert!(node.inner().is_running() && node.inner().has_failed_object());
     assert!(node.ready(patient()).is_err());
-    assert!(node.explain(patient()).unwrap().contains("object_failed"));
-    node.set("the store", raft_core::kv::Value::Json("1".into()), patient()).unwrap();
+    assert!(explain_json(&node.store()).contains("object_failed"));
+    node.store().with_timeout(TIMEOUT).set("the store", raft_core::kv::Value::Json("1".into())).unwrap();
 }
 
 /// Takes longer than an election timeout for each batch.
@@ -522,16 +550,20 @@ impl Hosted for Slow {
 fn a_leader_keeps_leading_while_its_state_machine_is_busy() {
     let dir = tempfile::tempdir().unwrap();
     let configs = cluster(&["a", "b", "c"], dir.path());
-    let start = |config: &Config| Node::start_hosting(config.clone(), Box::new(Slow(0)), patient()).unwrap();
+    let start = |config: &Config| {
+        NodeBuilder::new(config.clone())
+            .start_blocking(Box::new(Slow(0)) as Box<dyn Hosted>, patient())
+            .unwrap()
+    };
     let nodes: Vec<Node> = configs.iter().map(start).collect();
-    nodes[0].propose(Bytes::new(), patient()).unwrap();
+    nodes[0].store().with_timeout(TIMEOUT).propose(None, Bytes::new()).unwrap();
     let leads = || -> (u64, Option<String>) {
-        let status: serde_json::Value = serde_json::from_str(&nodes[0].status(patient()).unwrap()).unwrap();
+        let status: serde_json::Value = serde_json::from_str(&status_json(&nodes[0].store())).unwrap();
         (status["term"].as_u64().unwrap(), status["leader_id"].as_str().map(ToOwned::to_owned))
     };
     let before = leads();
-    assert_eq!(nodes[1].propose(Bytes::new(), patient()).unwrap(), "2");
-    assert_eq!(nodes[2].query(Bytes::new(), patient()).unwrap(), "2");
+    assert_eq!(nodes[1].store().with_timeout(TIMEOUT).propose(None, Bytes::new()).unwrap(), "2");
+    assert_eq!(nodes[2].store().with_timeout(TIMEOUT).query(None, Bytes::new()).unwrap(), "2");
     assert!(nodes[0].snapshot(patient()).unwrap().bytes > 0);
     assert_eq!(leads(), before);
 }
@@ -539,27 +571,27 @@ fn a_leader_keeps_leading_while_its_state_machine_is_busy() {
 #[test]
 fn a_test_needs_no_port_and_no_directory() {
     let first = Config::for_tests(NodeId::new("a").unwrap());
-    let first = Replicated::start(first, Sum::default()).unwrap();
+    let first = start_app(first, Sum::default()).unwrap();
     let address = first.node().inner().config().advertised();
     assert!(!address.ends_with(":0"), "{address}");
     assert_eq!(first.propose(&1, patient()).unwrap(), Ok(1));
     let second = Config::for_tests(NodeId::new("b").unwrap());
     let second = Config { join: vec![address], peers: BTreeMap::new(), ..second };
-    let second = Replicated::start(second, Sum::default()).unwrap();
+    let second = start_app(second, Sum::default()).unwrap();
     assert_eq!(second.propose(&1, patient()).unwrap(), Ok(2));
     let endpoints = vec![second.node().inner().config().advertised()];
     let client = AppClient::<Sum>::new(ClientConfig { endpoints, ..ClientConfig::default() }).unwrap();
     assert_eq!(client.propose(&1, patient()).unwrap(), Ok(3));
     assert_eq!(client.query(&(), patient()).unwrap(), (3, 0));
-    let refused = client.client().propose(Bytes::from_static(b"{}"), patient()).unwrap_err();
+    let refused =
+        client.client().store().with_timeout(TIMEOUT).propose(None, Bytes::from_static(b"{}")).unwrap_err();
     assert_eq!(refused.code, FailureCode::BadRequest);
     assert!(refused.message.contains("the command cannot be read"), "{refused}");
     let mut leadership = first.node().leadership();
     let now = leadership.next().unwrap();
     assert!(now.is_leader && now.leader_id == Some(NodeId::new("a").unwrap()), "{now:?}");
     until("b votes", || {
-        let status: serde_json::Value =
-            serde_json::from_str(&first.node().status(patient()).unwrap()).unwrap();
+        let status: serde_json::Value = serde_json::from_str(&status_json(&first.node().store())).unwrap();
         let members = status["members"].as_array().unwrap();
         members.iter().any(|member| member["node_id"] == "b" && member["role"] == "voter")
     });

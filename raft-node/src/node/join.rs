@@ -238,6 +238,8 @@ async fn refusal(client: &Client, wanted: &NewMember, error: &ClientError) -> St
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::NodeBuilder;
+    use crate::machine::Machine;
     use crate::node::tests::alone;
     use crate::settings::access::{Access, AccessMode};
     use crate::settings::config::Storage;
@@ -249,7 +251,7 @@ mod tests {
             let file = directory.path().join(name);
             std::fs::write(&file, tokens).unwrap();
             let access = Access { token_file: Some(file), mode: AccessMode::Required };
-            Node::start(Config { access, ..alone(Storage::Ephemeral) }).unwrap()
+            NodeBuilder::new(Config { access, ..alone(Storage::Ephemeral) }).start(Machine::store()).unwrap()
         };
         let cluster = start("new", "the-new-token-of-all");
         let asked =

@@ -10,6 +10,7 @@ use raft_core::state_machine::{Committed, StateMachine};
 use raft_core::types::{Level, NodeId};
 
 use super::{Key, Node, ReadOptions, Value, WriteOptions};
+use crate::NodeBuilder;
 use crate::api::error::RequestError;
 use crate::machine::{Machine, MachineSet};
 use crate::record::{RecordingSelector, ReplayError, ReplayStep, replay, replay_on};
@@ -48,14 +49,14 @@ pub(super) fn alone(storage: Storage) -> Config {
 async fn set(node: &Node, value: &str) -> Result<(), RequestError> {
     let value = Value::Json(format!("{value:?}").into());
     let options = WriteOptions { timeout: Some(Duration::from_secs(20)), ..WriteOptions::default() };
-    node.set(Key::new("k").unwrap(), value, options).await.map(drop)
+    node.set_key(Key::new("k").unwrap(), value, options).await.map(drop)
 }
 
 #[tokio::test]
 async fn invalid_json_in_a_json_value_is_refused() {
-    let node = Node::start(alone(Storage::Ephemeral)).unwrap();
+    let node = NodeBuilder::new(alone(Storage::Ephemeral)).start(Machine::store()).unwrap();
     set(&node, "good").await.unwrap();
-    let item = || node.get(Key::new("k").unwrap(), ReadOptions::default());
+    let item = || node.get_key(Key::new("k").unwrap(), ReadOptions::default());
     let before = item().await.unwrap();
     for (text, why) in [
         (&b"not json {"[..], "is not JSON"),
@@ -65,7 +66,7 @@ async fn invalid_json_in_a_json_value_is_refused() {
         (b"\"\\ud800\"", "surrogate"),
     ] {
         let value = Value::Json(Bytes::from_static(text));
-        let refused = node.set(Key::new("k").unwrap(), value, WriteOptions::default()).await.unwrap_err();
+        let refused = node.set_key(Key::new("k").unwrap(), value, WriteOptions::default()).await.unwrap_err();
         let RequestError::Invalid(detail) = refused else { panic!("{refused:?}") };
         assert!(detail.starts_with("the value ") && detail.contains(why), "{detail}");
     }
@@ -76,7 +77,7 @@ async fn invalid_json_in_a_json_value_is_refused() {
 
 #[tokio::test]
 async fn a_stopped_node_has_not_failed() {
-    let node = Node::start(alone(Storage::Ephemeral)).unwrap();
+    let node = NodeBuilder::new(alone(Storage::Ephemeral)).start(Machine::store()).unwrap();
     set(&node, "good").await.unwrap();
     node.stop().await;
     node.join_threads().await;
@@ -90,7 +91,9 @@ async fn a_stopped_node_has_not_failed() {
 async fn a_lone_node_on_port_0_takes_writes_without_an_election_timeout() {
     let long = Duration::from_secs(30);
     let timing = Timing { election_timeout_min: long, election_timeout_max: 2 * long, ..Timing::default() };
-    let node = Node::start(Config { timing, ..Config::for_tests(NodeId::new("n1").unwrap()) }).unwrap();
+    let node = NodeBuilder::new(Config { timing, ..Config::for_tests(NodeId::new("n1").unwrap()) })
+        .start(Machine::store())
+        .unwrap();
     set(&node, "good").await.unwrap();
     node.stop().await;
     node.join_threads().await;
@@ -101,29 +104,39 @@ async fn a_new_cluster_does_not_ask_for_an_upgrade() {
     let grant = async |node: Node, millis| {
         let options =
             WriteOptions { timeout: Some(Duration::from_millis(millis)), ..WriteOptions::default() };
-        let granted = node.grant_lease(None, Duration::from_secs(1), options).await;
+        let granted = node.create_lease(None, Duration::from_secs(1), options).await;
         node.stop().await;
         node.join_threads().await;
         granted
     };
     // The time is up before a second attempt.
     for _ in 0..20 {
-        let granted = grant(Node::start(Config::for_tests(NodeId::new("n1").unwrap())).unwrap(), 15).await;
+        let granted = grant(
+            NodeBuilder::new(Config::for_tests(NodeId::new("n1").unwrap())).start(Machine::store()).unwrap(),
+            15,
+        )
+        .await;
         assert!(!matches!(granted, Err(RequestError::LevelTooLow(_))), "{granted:?}");
     }
     // The wait for the first leader takes longer than that for a level may.
     let late = Duration::from_millis(2100);
     let timing =
         Timing { election_timeout_min: late, election_timeout_max: late + late / 10, ..Timing::default() };
-    grant(Node::start(Config { timing, ..alone(Storage::Ephemeral) }).unwrap(), 20_000).await.unwrap();
+    grant(
+        NodeBuilder::new(Config { timing, ..alone(Storage::Ephemeral) }).start(Machine::store()).unwrap(),
+        20_000,
+    )
+    .await
+    .unwrap();
 }
 
 /// A call that gets the answers for others may never be polled again.
 #[tokio::test]
 async fn a_suspended_call_delays_no_other() {
-    let node = Node::start(Config::for_tests(NodeId::new("n1").unwrap())).unwrap();
+    let node =
+        NodeBuilder::new(Config::for_tests(NodeId::new("n1").unwrap())).start(Machine::store()).unwrap();
     set(&node, "good").await.unwrap();
-    let get = || async { node.get(Key::new("k").unwrap(), ReadOptions::default()).await.map(drop) };
+    let get = || async { node.get_key(Key::new("k").unwrap(), ReadOptions::default()).await.map(drop) };
     for round in 0..20 {
         let call = |_| if round % 2 == 0 { set(&node, "good").boxed() } else { get().boxed() };
         let mut calls: Vec<_> = (0..50).map(call).collect();
@@ -208,7 +221,7 @@ async fn a_failed_node_reports_its_failure_and_serves_its_recording() {
         reason.contains("it blew up")
     };
     assert!(failed(set(&node, "good").await.unwrap_err()));
-    assert!(failed(node.get(Key::new("k").unwrap(), ReadOptions::default()).await.unwrap_err()));
+    assert!(failed(node.get_key(Key::new("k").unwrap(), ReadOptions::default()).await.unwrap_err()));
     assert!(node.status().await.failed.unwrap().contains("it blew up"));
     assert!(!node.explain().await.ok);
     let file = tempfile::NamedTempFile::new().unwrap();
@@ -221,7 +234,9 @@ async fn a_failed_node_reports_its_failure_and_serves_its_recording() {
 #[tokio::test]
 async fn a_replay_that_panics_reports_the_time() {
     let directory = tempfile::tempdir().unwrap();
-    let node = Node::start(alone(Storage::Directory(directory.path().to_owned()))).unwrap();
+    let node = NodeBuilder::new(alone(Storage::Directory(directory.path().to_owned())))
+        .start(Machine::store())
+        .unwrap();
     set(&node, "good").await.unwrap();
     let path = node.save_recording().await.unwrap();
     let mut lines = 0;

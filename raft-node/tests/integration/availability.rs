@@ -4,9 +4,9 @@
 use std::time::Duration;
 
 use raft_node::config::Storage;
-use raft_node::core::kv::{Keys, LeaseId};
-use raft_node::node::{Change, Consistency, Key, ReadOptions, WatchRequest, WriteOptions};
-use raft_node::{App, Config, Node, NodeBuilder, RequestError};
+use raft_node::node::{Change, Consistency};
+use raft_node::store::prefix;
+use raft_node::{App, Config, Failure, FailureCode, NodeBuilder};
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
@@ -33,17 +33,13 @@ impl App for Constant {
     fn query(&self, (): ()) {}
 }
 
-fn outcome<T>(result: Result<T, RequestError>) -> String {
+fn outcome<T>(result: Result<T, Failure>) -> String {
     match result {
         Ok(_) => "ok".to_owned(),
-        Err(RequestError::NoLeader { .. }) => "no_leader".to_owned(),
-        Err(RequestError::Failed { .. }) => "failed".to_owned(),
+        Err(Failure { code: FailureCode::NoLeader, .. }) => "no_leader".to_owned(),
+        Err(Failure { code: FailureCode::Failed, .. }) => "failed".to_owned(),
         Err(other) => other.to_string(),
     }
-}
-
-fn all_keys() -> WatchRequest {
-    WatchRequest { keys: Keys::Range { from: "".into(), to: None }, since: None, previous: false }
 }
 
 fn configs(directory: &std::path::Path) -> [Config; 3] {
@@ -68,13 +64,12 @@ async fn check(reason: &str, error: &str, keep_alive: &str) {
         }
         builder.start(Constant(differs)).unwrap()
     });
-    let write = || WriteOptions { timeout: Some(TIMEOUT), ..WriteOptions::default() };
     until(async || a.transfer(Some(a.config().node_id.clone()), None).await.is_ok()).await;
-    let lease: LeaseId = a.grant_lease(None, TIMEOUT * 10, write()).await.unwrap();
+    let lease = a.store().with_timeout(TIMEOUT).grant_lease(TIMEOUT * 10).await.unwrap();
     node.ready(TIMEOUT).await.unwrap();
     let mut open = None;
     until(async || {
-        open = node.watch(all_keys()).await.ok();
+        open = node.store().watch(prefix("")).await.ok();
         open.is_some()
     })
     .await;
@@ -83,7 +78,7 @@ async fn check(reason: &str, error: &str, keep_alive: &str) {
             let change = Change::Remove { id: node.config().node_id.clone(), force: true };
             a.change_members(change, Some(TIMEOUT)).await.unwrap();
         }
-        "diverged" => drop(a.propose("null".into(), write()).await.unwrap()),
+        "diverged" => drop(a.store().with_timeout(TIMEOUT).propose(None, "null".into()).await.unwrap()),
         "data_gone" => std::fs::rename(directory.path().join("c"), directory.path().join("moved")).unwrap(),
         _ => {
             open = None;
@@ -95,21 +90,27 @@ async fn check(reason: &str, error: &str, keep_alive: &str) {
                 config.node_id = "d".parse().unwrap();
                 (config.peers, config.join) = ([].into(), vec![a.config().advertised()]);
             }
-            node = Node::start_with(config, Constant(false)).unwrap();
+            node = NodeBuilder::new(config).start(Constant(false)).unwrap();
         }
     }
     until(async || node.explain().await.reasons.iter().any(|found| found.code == reason)).await;
     // Calls see the new state at the end of the iteration that has reported it, so wait for the next one.
     node.explain().await;
     if let Some(mut open) = open {
-        assert_eq!(outcome(timeout(TIMEOUT, open.next()).await.unwrap()), error, "{reason}: open watch");
+        assert_eq!(
+            outcome(timeout(TIMEOUT, open.next()).await.unwrap().unwrap()),
+            error,
+            "{reason}: open watch"
+        );
     }
-    let read = |consistency| node.get(Key::new("k").unwrap(), ReadOptions { consistency, timeout: None });
+    let store = node.store();
+    let read = async |consistency| store.with_consistency(consistency).get("k").await;
+    let renewing = store.with_timeout(if keep_alive == "ok" { TIMEOUT } else { REQUEST_TIMEOUT });
     let (read, stale, watch, kept, ready) = tokio::join!(
         read(Consistency::Linearizable),
         read(Consistency::Stale),
-        node.watch(all_keys()),
-        node.keep_lease(lease, if keep_alive == "ok" { write() } else { WriteOptions::default() }),
+        store.watch(prefix("")),
+        renewing.renew_lease(lease),
         node.ready(REQUEST_TIMEOUT),
     );
     let found = [outcome(read), outcome(stale), outcome(watch), outcome(kept)];

@@ -7,14 +7,16 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use raft_node::client::{Client, ClientError};
+use raft_node::client::Client;
 use raft_node::config::Storage;
 use raft_node::core::types::NodeId;
-use raft_node::{Config, Node};
+use raft_node::{Config, FailureCode, Node};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
 use crate::common::{client_config, free_port, until};
+use raft_node::NodeBuilder;
+use raft_node::machine::Machine;
 
 // Runs the example's test, for which cargo would otherwise link another program.
 #[path = "../../examples/bank.rs"]
@@ -31,7 +33,7 @@ fn cluster(size: usize) -> Vec<(Node, String)> {
             let mut config = Config::new(id(n), ports[n]);
             config.peers.clone_from(&peers);
             config.storage = Storage::Ephemeral;
-            (Node::start(config).unwrap(), peers[&id(n)].clone())
+            (NodeBuilder::new(config).start(Machine::store()).unwrap(), peers[&id(n)].clone())
         })
         .collect()
 }
@@ -88,9 +90,9 @@ async fn writes_apply_once_although_responses_are_lost() {
     let client = client(vec![proxy]);
     for turn in 0..100 {
         let key = format!("k{turn}");
-        client.set(&key, "1").await.unwrap();
+        client.store().set(&key, 1).await.unwrap();
         // If the deletion were applied twice, the second one would find no key.
-        assert!(client.delete(&key).await.unwrap().deleted, "turn {turn}");
+        assert!(client.store().delete(&key).await.unwrap().deleted, "turn {turn}");
     }
     assert!(lost.load(Ordering::Relaxed) > 60, "{lost:?}");
     nodes[0].0.stop().await;
@@ -107,8 +109,8 @@ async fn concurrent_writes_apply_once_although_responses_are_lost() {
         writers.spawn(async move {
             for turn in 0..25 {
                 let key = format!("{writer}/{turn}");
-                client.set_bytes(&key, "x").await.unwrap();
-                assert!(client.delete(&key).await.unwrap().deleted, "{key}");
+                client.store().set(&key, b"x").await.unwrap();
+                assert!(client.store().delete(&key).await.unwrap().deleted, "{key}");
             }
         });
     }
@@ -122,7 +124,7 @@ async fn a_client_continues_after_the_leader_fails() {
     let client = client(nodes.iter().map(|(_, address)| address.clone()).collect());
     formed(&nodes).await;
     for turn in 0..20 {
-        client.set(&format!("k{turn}"), &turn.to_string()).await.unwrap();
+        client.store().set(&format!("k{turn}"), turn).await.unwrap();
     }
     let mut leader = None;
     until(async || {
@@ -135,13 +137,14 @@ async fn a_client_continues_after_the_leader_fails() {
     gone[0].0.stop().await;
     for turn in 0..20 {
         let key = format!("k{turn}");
-        let value = client.get(&key).await.unwrap().unwrap().value;
+        let value = client.store().get(&key).await.unwrap().unwrap().value;
         assert_eq!(value, raft_node::client::Value::Json(turn.to_string().into()));
-        assert!(client.delete(&key).await.unwrap().deleted, "{key}");
+        assert!(client.store().delete(&key).await.unwrap().deleted, "{key}");
     }
     left[0].0.stop().await;
-    let error = client.with_timeout(Duration::from_millis(700)).set("k", "1").await.unwrap_err();
-    let expected = matches!(error, ClientError::NoLeader { .. } | ClientError::Timeout { .. });
+    let error = client.with_timeout(Duration::from_millis(700)).store().set("k", 1).await.unwrap_err();
+    let expected =
+        matches!(error.code, FailureCode::NoLeader | FailureCode::Timeout | FailureCode::OutcomeUnknown);
     assert!(expected, "one of three cannot lead: {error:?}");
     left[1].0.stop().await;
 }

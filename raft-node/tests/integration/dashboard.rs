@@ -10,7 +10,7 @@ use raft_node::config::Storage;
 use raft_node::core::access::TokenRole;
 use raft_node::core::types::NodeId;
 use raft_node::dashboard::StandaloneDashboard;
-use raft_node::node::{Key, NewToken, Value, WriteOptions};
+use raft_node::node::{NewToken, WriteOptions};
 use raft_node::{Config, Node};
 use serde_json::Value as Json;
 use socket2::{Domain, Socket, Type};
@@ -18,6 +18,8 @@ use tokio::runtime::Runtime;
 use tokio::sync::watch;
 
 use crate::common::{TIMEOUT, client_config, free_port, solo, wait_until};
+use raft_node::NodeBuilder;
+use raft_node::machine::Machine;
 
 /// An address at which nobody listens, and no other test can.
 struct UnreachablePort(Socket);
@@ -54,7 +56,13 @@ impl LeaderlessNode {
             BTreeMap::from([(id("node_0"), format!("127.0.0.1:{port}")), (id("node_1"), other.clone())]);
         config.storage = Storage::Ephemeral;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-        LeaderlessNode { node: Node::start(config).unwrap(), port, other, nobody, runtime }
+        LeaderlessNode {
+            node: NodeBuilder::new(config).start(Machine::store()).unwrap(),
+            port,
+            other,
+            nobody,
+            runtime,
+        }
     }
 }
 
@@ -201,7 +209,7 @@ impl AuthenticatedNode {
         let mut config = solo("node_0");
         config.access.token_file = Some(file.path().to_owned());
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-        let node = Node::start(config).unwrap();
+        let node = NodeBuilder::new(config).start(Machine::store()).unwrap();
         let port = node.listens_on().port();
         let token = |name: &str, prefixes: &[&str]| {
             let prefixes = prefixes.iter().map(ToString::to_string).collect();
@@ -264,9 +272,7 @@ fn unauthenticated_callers_do_not_learn_the_addresses_of_the_members() {
 fn the_contents_are_limited_to_the_tokens_prefixes() {
     let closed = AuthenticatedNode::start();
     for key in ["app/1", "other", "web/1", "web/2"] {
-        let value = Value::Json("1".into());
-        let set = closed.node.set(Key::new(key).unwrap(), value, WriteOptions::default());
-        closed.runtime.block_on(set).unwrap();
+        closed.runtime.block_on(closed.node.store().set(key, 1)).unwrap();
     }
     let token = format!("Authorization: Bearer {}\r\n", closed.some);
     let list = |query: &str| {
@@ -324,7 +330,7 @@ struct TwoNodeCluster {
 
 impl TwoNodeCluster {
     fn start() -> TwoNodeCluster {
-        let node = Node::start(solo("node_0")).unwrap();
+        let node = NodeBuilder::new(solo("node_0")).start(Machine::store()).unwrap();
         let dead = UnreachablePort::new();
         let port = free_port();
         let client = client_config(vec![dead.address(), node.listens_on().to_string()]);

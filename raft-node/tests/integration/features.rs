@@ -4,9 +4,11 @@ use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 
 use raft_node::Config;
-use raft_node::blocking::{Call, FailureCode, Node, Store, Value};
+use raft_node::blocking::{Call, FailureCode};
 
 use crate::common::solo;
+use raft_node::NodeBuilder;
+use raft_node::machine::Machine;
 
 fn get(address: &str, path: &str) -> String {
     let mut stream = TcpStream::connect(address).unwrap();
@@ -19,8 +21,8 @@ fn get(address: &str, path: &str) -> String {
 #[test]
 fn a_node_works_without_its_optional_parts() {
     let config = solo("a");
-    let node = Node::start(config.clone()).unwrap();
-    node.set("name", Value::Json("1".into()), Call::default()).unwrap();
+    let node = NodeBuilder::new(config.clone()).start_blocking(Machine::store(), Call::default()).unwrap();
+    node.store().set("name", 1).unwrap();
     let address = node.inner().config().advertised();
     let paths = ["/", "/dashboard/main.js", "/api/dashboard/contents", "/api/dashboard/leases"];
     for path in paths {
@@ -39,7 +41,9 @@ fn a_node_works_without_its_optional_parts() {
             result.starts_with("HTTP/1.1 404") && result.contains("without the feature `recorder`"),
             "{result}"
         );
-        let refused = Node::start(Config { record_mib: 1, ..config }).unwrap_err();
+        let refused = NodeBuilder::new(Config { record_mib: 1, ..config })
+            .start_blocking(Machine::store(), Call::default())
+            .unwrap_err();
         assert_eq!(refused.code, FailureCode::Config);
         assert!(refused.message.contains("the feature `recorder`"), "{refused}");
     }

@@ -7,12 +7,15 @@ use std::io::{Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
 use std::time::Duration;
 
-use raft_node::client::{Client, ClientError, Consistency, ListOptions, Value};
+use raft_node::client::{Client, ClientError, Consistency, Value};
 use raft_node::core::types::NodeId;
-use raft_node::{Config, Node};
+use raft_node::store::{Range, prefix};
+use raft_node::{Config, FailureCode, Node};
 use serde_json::{Value as Json, json};
 
 use crate::common::{TIMEOUT, client_config, solo, wait_until};
+use raft_node::NodeBuilder;
+use raft_node::machine::Machine;
 
 struct TestNode {
     node: Node,
@@ -40,7 +43,9 @@ impl HttpResponse {
 impl TestNode {
     /// Starts a cluster with one node, and waits until it leads and has raised the cluster version.
     fn start() -> TestNode {
-        let node = Node::start(Config { max_value_bytes: 1 << 20, ..solo("node_0") }).unwrap();
+        let node = NodeBuilder::new(Config { max_value_bytes: 1 << 20, ..solo("node_0") })
+            .start(Machine::store())
+            .unwrap();
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         let running = TestNode { address: node.listens_on().to_string(), node, runtime };
         wait_until("the cluster has formed", || {
@@ -412,32 +417,35 @@ fn the_client_over_a_running_node() {
 }
 
 async fn use_the_client(node: &TestNode, client: Client) {
-    let first = client.set("a", "{\"x\": 1.0}").await.unwrap();
-    let second = client.set_bytes("b/é", vec![0, 255]).await.unwrap();
+    let store = client.store();
+    let first = store.set("a", Value::Json("{\"x\": 1.0}".into())).await.unwrap();
+    let second = store.set("b/é", vec![0_u8, 255]).await.unwrap();
     assert!(second.revision > first.revision);
-    let item = client.get("a").await.unwrap().unwrap();
+    let item = store.get("a").await.unwrap().unwrap();
     assert_eq!((item.value, item.revision), (Value::Json("{\"x\": 1.0}".into()), first.revision));
-    assert_eq!(client.get("b/é").await.unwrap().unwrap().value, Value::Bytes(vec![0, 255].into()));
-    assert_eq!(client.get("c").await.unwrap(), None);
-    client.set_bytes("c", "").await.unwrap();
-    assert_eq!(client.get("c").await.unwrap().unwrap().value, Value::Bytes("".into()));
-    assert!(client.delete("c").await.unwrap().deleted);
-    let page = client.list(&ListOptions { limit: Some(1), ..ListOptions::default() }).await.unwrap();
-    assert_eq!(page.entries, [("a".to_owned(), Some(Value::Json("{\"x\": 1.0}".into())))]);
+    assert_eq!(store.get("b/é").await.unwrap().unwrap().value, Value::Bytes(vec![0, 255].into()));
+    assert_eq!(store.get("c").await.unwrap(), None);
+    store.set("c", b"").await.unwrap();
+    assert_eq!(store.get("c").await.unwrap().unwrap().value, Value::Bytes("".into()));
+    assert!(store.delete("c").await.unwrap().deleted);
+    let page = store.range(Range::new(prefix("")).limit(1)).await.unwrap();
+    let entries: Vec<_> = page.items.into_iter().map(|item| (item.key, item.value)).collect();
+    assert_eq!(entries, [("a".into(), Some(Value::Json("{\"x\": 1.0}".into())))]);
     assert!(page.more);
-    assert_eq!(client.keys("").await.unwrap(), ["a", "b/é"]);
-    assert!(client.delete("a").await.unwrap().deleted);
-    assert!(!client.delete("a").await.unwrap().deleted);
+    let listed = store.range(Range::new(prefix("")).keys_only()).await.unwrap().items;
+    assert_eq!(listed.into_iter().map(|item| item.key).collect::<Vec<_>>(), ["a", "b/é"]);
+    assert!(store.delete("a").await.unwrap().deleted);
+    assert!(!store.delete("a").await.unwrap().deleted);
     assert_eq!(client.status().await.unwrap().keys, 1);
     assert_eq!(client.status_of_all().await[0].status.as_ref().unwrap().state, "leader");
     assert_eq!(client.health(&node.address).await.unwrap().leader_id.as_deref(), Some("node_0"));
     assert!(client.why().await.unwrap().ok);
-    let large = client.set_bytes("k", vec![0; (1 << 20) + 1]).await.unwrap_err();
-    assert!(matches!(large, ClientError::Problem { status: 413, .. }), "{large:?}");
+    let large = store.set("k", vec![0_u8; (1 << 20) + 1]).await.unwrap_err();
+    assert_eq!(large.code, FailureCode::TooLarge, "{large:?}");
     node.node.stop().await;
     let client = client.with_timeout(Duration::from_millis(300)).with_consistency(Consistency::Stale);
-    let gone = client.get("a").await.unwrap_err();
-    assert!(matches!(gone, ClientError::Unreachable { .. }), "{gone:?}");
+    let gone = client.store().get("a").await.unwrap_err();
+    assert_eq!(gone.code, FailureCode::Unreachable, "{gone:?}");
 }
 
 #[test]

@@ -4,20 +4,23 @@ use std::thread;
 use std::time::Duration;
 
 use bytes::Bytes;
-use raft_node::blocking::{Call, Client, Lock, Locks as _, Node, Request, Requests as _, Store as _, Value};
+use raft_node::FailureCode;
+use raft_node::blocking::{Call, Client, Lock, Node, Request, Requests as _, Value};
 use raft_node::client::{self, ClientConfig};
 use raft_node::lock::{self, LockOptions};
+use raft_node::store::{Range, prefix};
 use raft_node::value::from_json;
-use raft_node::{FailureCode, Session};
 use tokio::runtime::Runtime;
 
 use crate::common::{TIMEOUT, client_config, solo, wait_until};
+use raft_node::NodeBuilder;
+use raft_node::machine::Machine;
 
 const NO_VALUE: Value = Value::Json(Bytes::from_static(b"null"));
 const CALL: Call<'_> = Call { timeout: Some(TIMEOUT), consistency: None, interrupted: None };
 
 fn start() -> (Node, ClientConfig) {
-    let node = Node::start(solo("solo")).unwrap();
+    let node = NodeBuilder::new(solo("solo")).start_blocking(Machine::store(), Call::default()).unwrap();
     node.ready(CALL).unwrap();
     let endpoints = vec![node.inner().listens_on().to_string()];
     (node, client_config(endpoints))
@@ -25,7 +28,7 @@ fn start() -> (Node, ClientConfig) {
 
 /// No lease expires during a test.
 fn options() -> LockOptions {
-    LockOptions::default().ttl(20 * TIMEOUT).timeout(TIMEOUT)
+    LockOptions::default().ttl(20 * TIMEOUT).timeout(TIMEOUT).fail_fast()
 }
 
 fn once() -> LockOptions {
@@ -36,8 +39,13 @@ fn post(node: &Node, path: &str, json: &str) -> String {
     node.request(Request::Post { path, json }, CALL).unwrap()
 }
 
+fn keys(node: &Node, start: &str) -> Vec<Bytes> {
+    let listed = node.store().range(Range::new(prefix(start)).keys_only()).unwrap();
+    listed.items.into_iter().map(|item| item.key).collect()
+}
+
 fn wait_for_queue(node: &Node, length: usize) {
-    wait_until(&format!("the queue has {length} keys"), || node.keys("l/", CALL).unwrap().len() == length);
+    wait_until(&format!("the queue has {length} keys"), || keys(node, "l/").len() == length);
 }
 
 #[test]
@@ -46,15 +54,14 @@ fn all_interfaces_exclude_each_other_and_release_on_drop() {
     let runtime = Runtime::new().unwrap();
     let blocking = Client::new(config.clone()).unwrap();
     let client = client::Client::new(config).unwrap();
-    let session = Session::new(node.inner().clone());
     type Held = (u64, Box<dyn Send>);
     let of_blocking = |lock: Lock| -> Held { (lock.token(), Box::new(lock)) };
     let of_async = |lock: lock::Lock| -> Held { (lock.token(), Box::new(lock)) };
     let acquire = |interface, options| match interface {
-        0 => node.lock("l", options, CALL).map(of_blocking),
-        1 => blocking.lock("l", options, CALL).map(of_blocking),
-        2 => runtime.block_on(client.lock("l", options)).map(of_async),
-        _ => runtime.block_on(session.lock("l", options)).map(of_async),
+        0 => node.store().lock("l", options).map(of_blocking),
+        1 => blocking.store().lock("l", options).map(of_blocking),
+        2 => runtime.block_on(client.store().lock("l", options)).map(of_async),
+        _ => runtime.block_on(node.inner().store().lock("l", options)).map(of_async),
     };
     for (first, second) in (0..16).map(|pair| (pair / 4, pair % 4)) {
         let (token, held) = acquire(first, options()).unwrap();
@@ -74,12 +81,12 @@ fn a_deleted_key_is_reported_and_fences_the_holder() {
     let (node, config) = start();
     let client = Client::new(config).unwrap();
     let [watched, released, proclaimed] =
-        ["a", "b", "c"].map(|name| client.lock(name, options(), CALL).unwrap());
+        ["a", "b", "c"].map(|name| client.store().lock(name, options()).unwrap());
     let guarded = format!(r#"{{"if":[{}]}}"#, watched.guard());
     assert!(post(&node, "/api/txn", &guarded).contains(r#""succeeded":true"#));
     assert_eq!(watched.wait_lost(Call { timeout: Some(Duration::ZERO), ..CALL }), Ok(false));
     for lock in [&watched, &released, &proclaimed] {
-        node.delete(lock.key(), CALL).unwrap();
+        node.store().delete(lock.key()).unwrap();
     }
     assert_eq!(released.release(CALL).unwrap_err().code, FailureCode::LeaseNotFound);
     assert_eq!(proclaimed.proclaim(NO_VALUE, CALL).unwrap_err().code, FailureCode::LeaseNotFound);
@@ -90,10 +97,11 @@ fn a_deleted_key_is_reported_and_fences_the_holder() {
 #[test]
 fn a_stopped_node_ends_its_waits_and_locks() {
     let (node, config) = start();
-    let local = node.lock("l", options(), CALL).unwrap();
-    let remote = Client::new(config).unwrap().lock("m", options().ttl(Duration::from_secs(2)), CALL).unwrap();
+    let local = node.store().lock("l", options()).unwrap();
+    let remote =
+        Client::new(config).unwrap().store().lock("m", options().ttl(Duration::from_secs(2))).unwrap();
     thread::scope(|scope| {
-        let waiter = scope.spawn(|| node.lock("l", options().timeout(Duration::MAX), Call::default()));
+        let waiter = scope.spawn(|| node.store().lock("l", options().timeout(Duration::MAX)));
         wait_for_queue(&node, 2);
         node.stop(CALL).unwrap();
         assert_eq!(waiter.join().unwrap().unwrap_err().code, FailureCode::ShuttingDown);
@@ -107,9 +115,9 @@ fn a_stopped_node_ends_its_waits_and_locks() {
 fn a_stopped_client_leaves_the_queue_and_keeps_its_locks() {
     let (node, config) = start();
     let client = Client::new(config).unwrap();
-    let held = client.lock("l", options(), CALL).unwrap();
+    let held = client.store().lock("l", options()).unwrap();
     thread::scope(|scope| {
-        let waiter = scope.spawn(|| client.lock("l", options(), CALL));
+        let waiter = scope.spawn(|| client.store().lock("l", options()));
         wait_for_queue(&node, 2);
         client.stop();
         assert_eq!(waiter.join().unwrap().unwrap_err().code, FailureCode::Interrupted);
@@ -124,9 +132,9 @@ fn a_stopped_client_leaves_the_queue_and_keeps_its_locks() {
 fn a_dropped_future_leaves_the_queue() {
     let (node, config) = start();
     let runtime = Runtime::new().unwrap();
-    let _held = node.lock("l", options(), CALL).unwrap();
+    let _held = node.store().lock("l", options()).unwrap();
     let client = client::Client::new(config).unwrap();
-    let waiter = runtime.spawn(async move { client.lock("l", options()).await });
+    let waiter = runtime.spawn(async move { client.store().lock("l", options()).await });
     wait_for_queue(&node, 2);
     waiter.abort();
     wait_for_queue(&node, 1);
@@ -135,13 +143,13 @@ fn a_dropped_future_leaves_the_queue() {
 #[test]
 fn a_waiter_whose_key_is_deleted_queues_again() {
     let (node, _) = start();
-    let _held = node.lock("l", options(), CALL).unwrap();
+    let _held = node.store().lock("l", options()).unwrap();
     thread::scope(|scope| {
-        let waiter = scope.spawn(|| node.lock("l", options(), CALL));
+        let waiter = scope.spawn(|| node.store().lock("l", options()));
         wait_for_queue(&node, 2);
         post(&node, "/api/delete", r#"{"prefix":"l/"}"#);
         let lock = waiter.join().unwrap().unwrap();
-        assert_eq!(node.keys("l/", CALL).unwrap(), [lock.key()]);
+        assert_eq!(keys(&node, "l/"), [lock.key()]);
     });
 }
 
@@ -150,31 +158,31 @@ fn a_leader_publishes_values_under_one_token() {
     let (node, config) = start();
     let client = Client::new(config).unwrap();
     let value = from_json(r#"{"port":1}"#).unwrap();
-    let lock = node.campaign("l", value.clone(), options(), CALL).unwrap();
-    let leader = client.election_leader("l", CALL).unwrap().unwrap();
+    let lock = node.store().campaign("l", value.clone(), options()).unwrap();
+    let leader = client.store().election_leader("l").unwrap().unwrap();
     assert_eq!((leader.value, leader.token), (value, lock.token()));
     for value in [Value::Bytes(vec![255].into()), NO_VALUE] {
         lock.proclaim(value.clone(), CALL).unwrap();
-        let leader = node.election_leader("l", CALL).unwrap().unwrap();
+        let leader = node.store().election_leader("l").unwrap().unwrap();
         assert_eq!((leader.value, leader.token), (value, lock.token()));
     }
     lock.release(CALL).unwrap();
-    assert_eq!(client.election_leader("l", CALL), Ok(None));
+    assert_eq!(client.store().election_leader("l"), Ok(None));
 }
 
 #[test]
 fn bad_arguments_leave_no_key() {
     let (node, _) = start();
-    assert_eq!(node.lock(&"l".repeat(4096), options(), CALL).unwrap_err().code, FailureCode::TooLarge);
+    assert_eq!(node.store().lock(&"l".repeat(4096), options()).unwrap_err().code, FailureCode::TooLarge);
     for refused in [
-        node.lock("", options(), CALL),
-        node.lock("l", options().ttl(Duration::ZERO), CALL),
-        node.lock("l", options().ttl(Duration::MAX), CALL),
-        node.campaign("l", Value::Json(r#"1,"previous":true"#.into()), options(), CALL),
+        node.store().lock("", options()),
+        node.store().lock("l", options().ttl(Duration::ZERO)),
+        node.store().lock("l", options().ttl(Duration::MAX)),
+        node.store().campaign("l", Value::Json(r#"1,"previous":true"#.into()), options()),
     ] {
         assert_eq!(refused.unwrap_err().code, FailureCode::BadRequest);
     }
-    assert!(node.keys("", CALL).unwrap().is_empty());
+    assert!(keys(&node, "").is_empty());
 }
 
 #[test]

@@ -4,7 +4,8 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use raft_node::Config;
-use raft_node::blocking::{Call, Node};
+use raft_node::NodeBuilder;
+use raft_node::blocking::Call;
 use raft_node::machine::{Committed, Machine, StateMachine};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -30,7 +31,7 @@ impl StateMachine for Spawner {
 fn an_object_becomes_ready_and_can_spawn_tasks() {
     let (done, has_run) = std::sync::mpsc::channel();
     let (config, machine) = (Config::for_tests("a".parse().unwrap()), Machine::new("spawner", Spawner(done)));
-    let node = Node::start_with(config, machine, Call::default()).unwrap();
+    let node = NodeBuilder::new(config).start_blocking(machine, Call::default()).unwrap();
     let (store, began) = (node.store().with_timeout(TIMEOUT), Instant::now());
     while !store.readiness().unwrap().unwrap().complete {
         assert!(began.elapsed() < TIMEOUT);

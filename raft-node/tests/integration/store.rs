@@ -21,6 +21,8 @@ use raft_node::{Failure, Node, testing};
 use tokio::time::timeout;
 
 use crate::common::{Empty, TIMEOUT, client_config, solo, until};
+use raft_node::NodeBuilder;
+use raft_node::machine::Machine;
 
 /// No lease with this TTL expires during a test.
 const TTL: Duration = Duration::from_secs(600);
@@ -40,7 +42,7 @@ fn options() -> LockOptions {
 
 async fn on_both(test: impl AsyncFn(Store, &Node) -> Result<(), Failure>) {
     for connect in [local, remote] {
-        let node = Node::start(solo("solo")).unwrap();
+        let node = NodeBuilder::new(solo("solo")).start(Machine::store()).unwrap();
         test(connect(&node), &node).await.unwrap();
         node.stop().await;
     }
@@ -65,7 +67,7 @@ async fn the_example_of_the_manual_runs() {
 
 #[tokio::test]
 async fn the_leader_of_the_manual_campaigns_again_after_a_loss() {
-    let node = Node::start(solo("solo")).unwrap();
+    let node = NodeBuilder::new(solo("solo")).start(Machine::store()).unwrap();
     let store = local(&node);
     let mut rounds = store.watch("rounds").await.unwrap();
     let depose = async {

@@ -32,7 +32,7 @@ async fn repeated_rejections_keep_their_code_unless_the_write_may_have_happened(
         })
         .await;
         let client = client(&[&server.address], 300);
-        assert_eq!(code(client.delete("k").await.unwrap_err()), OutcomeUnknown);
-        assert_eq!(code(client.keys("").await.unwrap_err()), expected);
+        assert_eq!(code(client.delete_key("k").await.unwrap_err()), OutcomeUnknown);
+        assert_eq!(code(client.get_key("k").await.unwrap_err()), expected);
     }
 }

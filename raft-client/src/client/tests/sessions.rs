@@ -38,7 +38,7 @@ async fn succeeds_in_the_end(mut write: impl AsyncFnMut() -> bool) {
 async fn writes_with_short_timeouts_eventually_get_a_session() {
     count_only_idle_time();
     let client = client(&[&opens_slowly().await], 100);
-    succeeds_in_the_end(async || client.set("k", "1").await.is_ok()).await;
+    succeeds_in_the_end(async || client.set_key("k", json("1")).await.is_ok()).await;
 }
 
 #[tokio::test]
@@ -46,7 +46,7 @@ async fn writes_that_are_cancelled_early_eventually_get_a_session() {
     count_only_idle_time();
     let client = client(&[&opens_slowly().await], 5000);
     let write = async || {
-        let cancelled = tokio::time::timeout(Duration::from_millis(100), client.set("k", "1"));
+        let cancelled = tokio::time::timeout(Duration::from_millis(100), client.set_key("k", json("1")));
         cancelled.await.is_ok_and(|written| written.is_ok())
     };
     succeeds_in_the_end(write).await;
@@ -57,7 +57,8 @@ async fn every_write_that_waits_for_a_session_reports_why_there_is_none() {
     count_only_idle_time();
     let address = unused_address();
     let client = client(&[&address], 1000);
-    let write = async |millis| client.with_timeout(Duration::from_millis(millis)).set("k", "1").await;
+    let write =
+        async |millis| client.with_timeout(Duration::from_millis(millis)).set_key("k", json("1")).await;
     let results = tokio::join!(biased; write(600), write(200), write(600), write(601), write(900));
     for result in <[_; 5]>::from(results) {
         let Err(ClientError::Unreachable { failures }) = &result else { panic!("{result:?}") };
@@ -71,7 +72,7 @@ async fn an_expired_session_is_replaced_if_no_attempt_had_an_effect() {
     let server =
         MockServer::start(|n, _| if n == 0 { Reaction::Respond(409, "", EXPIRED) } else { done() }).await;
     let client = client(&[&server.address], 5000);
-    client.set("k", "1").await.unwrap();
+    client.set_key("k", json("1")).await.unwrap();
     let numbers = server.numbers();
     assert_eq!(server.sessions().len(), 2);
     assert_ne!(numbers[0].0, numbers[1].0);
@@ -86,7 +87,7 @@ async fn an_expired_session_after_a_lost_attempt_is_an_unknown_outcome() {
             MockServer::start(move |n, _| if n == 0 { lost() } else { Reaction::Respond(409, "", EXPIRED) })
                 .await;
         let client = client(&[&server.address], 5000);
-        let error = client.set("k", "1").await.unwrap_err();
+        let error = client.set_key("k", json("1")).await.unwrap_err();
         assert!(matches!(error, ClientError::Unknown { .. }), "{error:?}");
         assert_eq!(server.seen().len(), 2, "the write was not begun anew");
     }
@@ -96,6 +97,6 @@ async fn an_expired_session_after_a_lost_attempt_is_an_unknown_outcome() {
 async fn a_write_fails_if_its_sessions_keep_expiring() {
     count_only_idle_time();
     let server = MockServer::start(|_, _| Reaction::Respond(409, "", EXPIRED)).await;
-    let error = client(&[&server.address], 5000).set("k", "1").await.unwrap_err();
+    let error = client(&[&server.address], 5000).set_key("k", json("1")).await.unwrap_err();
     assert!(matches!(error, ClientError::Problem { status: 409, .. }), "{error:?}");
 }

@@ -6,7 +6,7 @@ use crate::network::sockets::tests::silent;
 #[tokio::test]
 async fn a_silent_name_server_is_named() {
     count_only_idle_time();
-    let error = client(&["unanswered:1"], 300).get("k").await.unwrap_err();
+    let error = client(&["unanswered:1"], 300).get_key("k").await.unwrap_err();
     let ClientError::Unreachable { failures } = error else { panic!("{error:?}") };
     assert_eq!(failures[0].error, "cannot connect: no name server has answered yet for the name unanswered");
 }
@@ -24,7 +24,7 @@ async fn a_service_that_speaks_no_http_is_named_at_once() {
     });
     let client = client(&[&address], 5000);
     let began = Instant::now();
-    for error in [client.set("k", "1").await.unwrap_err(), client.get("k").await.unwrap_err()] {
+    for error in [client.set_key("k", json("1")).await.unwrap_err(), client.get_key("k").await.unwrap_err()] {
         assert!(matches!(error, ClientError::Protocol { .. }), "{error:?}");
     }
     assert!(began.elapsed() < Duration::from_secs(2));
@@ -43,7 +43,7 @@ async fn a_watch_begins_soon_though_endpoints_are_silent() {
     for millis in [1000, 5000] {
         let client = client(&[&off, &frozen, &good.address], millis);
         let began = Instant::now();
-        client.watch(request.clone()).await.unwrap();
+        client.start_watch(request.clone()).await.unwrap();
         // The watch begins at a random endpoint. Each unresponsive one costs it up to 500 ms.
         assert!(began.elapsed() < Duration::from_millis(1400), "{:?}", began.elapsed());
         let asked = good.uncounted.lock().drain(..).any(|seen| seen.line.starts_with("GET /api/status"));
@@ -74,10 +74,10 @@ async fn the_next_endpoint_is_asked_before_a_short_limit_ends() {
                 .map(String::as_str)
                 .collect();
             let began = Instant::now();
-            client(&endpoints, millis).set("k", "1").await.unwrap();
+            client(&endpoints, millis).set_key("k", json("1")).await.unwrap();
             let max = 350 * (endpoints.len() as u64 - 1);
             assert!(began.elapsed() < Duration::from_millis(max), "{millis}: {:?}", began.elapsed());
-            client(&endpoints, millis).delete("k").await.unwrap();
+            client(&endpoints, millis).delete_key("k").await.unwrap();
         }
     }
 }
@@ -90,7 +90,7 @@ async fn a_slow_cluster_gets_fewer_hedged_requests() {
     let two = slow().await;
     let client = client(&[&one.address, &two.address], 5000);
     for _ in 0..12 {
-        client.delete("k").await.unwrap();
+        client.delete_key("k").await.unwrap();
     }
     let sent =
         [one, two].iter().flat_map(MockServer::seen).filter(|seen| seen.line.contains("delete")).count();
@@ -125,9 +125,10 @@ async fn a_silent_address_causes_failover_to_the_next_address_of_the_name() {
     let name = format!("127.0.0.1.and.127.0.0.2:{port}");
     for millis in [300, 1000, 5000] {
         let client = client(&[&name], millis);
-        client.set("k", "1").await.unwrap();
+        client.set_key("k", json("1")).await.unwrap();
         let began = Instant::now();
-        let (one, two, three) = tokio::join!(client.delete("a"), client.delete("b"), client.delete("c"));
+        let (one, two, three) =
+            tokio::join!(client.delete_key("a"), client.delete_key("b"), client.delete_key("c"));
         assert!(one.is_ok() && two.is_ok() && three.is_ok(), "{one:?} {two:?} {three:?}");
         assert!(began.elapsed() < Duration::from_millis(150), "{:?}", began.elapsed());
     }

@@ -50,7 +50,7 @@ async fn a_watch_fails_over_without_gaps_or_duplicates() {
     let endpoints = vec![one.address.clone(), other.address.clone()];
     let client = Client::new(ClientConfig { endpoints, ..ClientConfig::default() }).unwrap();
     let request = WatchRequest { keys: Keys::One("a".into()), since: None, previous: false };
-    let mut watcher = client.watch(request).await.unwrap();
+    let mut watcher = client.start_watch(request).await.unwrap();
     for revision in [5, 7, 9] {
         assert_eq!(watcher.next().await.unwrap().revision.0, revision);
         assert_eq!(watcher.revision().0, revision);
@@ -79,7 +79,7 @@ async fn the_timeout_of_a_watch_applies_only_to_its_start() {
     .await;
     let client = client(&[&server.address], 5000).with_timeout(Duration::from_millis(200));
     let request = WatchRequest { keys: Keys::One("a".into()), since: None, previous: false };
-    let mut watcher = client.watch(request).await.unwrap();
+    let mut watcher = client.start_watch(request).await.unwrap();
     for revision in [5, 7] {
         assert_eq!(watcher.next().await.unwrap().revision.0, revision);
     }
@@ -95,7 +95,10 @@ async fn the_wait_for_one_key_begins_where_the_client_writes() {
     client.shared.endpoints.prefer(1);
     let request = WatchRequest { keys: Keys::One("a".into()), since: Some(LogIndex(3)), previous: false };
     for _ in 0..20 {
-        assert_eq!(client.watch(request.clone()).await.unwrap().endpoint(), Some(second.address.as_str()));
+        assert_eq!(
+            client.start_watch(request.clone()).await.unwrap().endpoint(),
+            Some(second.address.as_str())
+        );
     }
 }
 
@@ -105,9 +108,9 @@ async fn a_watch_does_not_occupy_the_pooled_connection() {
     let server =
         MockServer::start(|n, _| if n == 0 { done() } else { Reaction::Respond(200, "", change!(5)) }).await;
     let client = client(&[&server.address], 5000);
-    client.set("a", "1").await.unwrap();
+    client.set_key("a", json("1")).await.unwrap();
     let request = WatchRequest { keys: Keys::One("a".into()), since: None, previous: false };
-    let _watcher = client.watch(request).await.unwrap();
+    let _watcher = client.start_watch(request).await.unwrap();
     assert!(client.shared.endpoints.given[0].pools.current().is_connected());
 }
 
@@ -117,7 +120,7 @@ async fn each_watch_has_its_own_connection_to_a_node_that_cannot_share_one() {
     let server = MockServer::start(|_, _| Reaction::Respond(200, "", change!(5))).await;
     let client = client(&[&server.address], 30_000);
     let request = WatchRequest { keys: Keys::One("a".into()), since: None, previous: false };
-    let watchers = futures_util::future::join_all((0..5).map(|_| client.watch(request.clone()))).await;
+    let watchers = futures_util::future::join_all((0..5).map(|_| client.start_watch(request.clone()))).await;
     for watcher in watchers {
         assert_eq!(watcher.unwrap().next().await.unwrap().revision.0, 5);
     }
@@ -136,7 +139,7 @@ async fn a_watch_ends_with_a_reset() {
         stream
     };
     let request = WatchRequest { keys: Keys::One("a".into()), since: None, previous: false };
-    let (watcher, mut stream) = tokio::join!(client.watch(request), serve);
+    let (watcher, mut stream) = tokio::join!(client.start_watch(request), serve);
     drop(watcher.unwrap());
     assert_eq!(stream.read_u8().await.unwrap_err().kind(), std::io::ErrorKind::ConnectionReset);
 }
@@ -154,7 +157,7 @@ fn a_blocking_watcher_of_idle_keys_resumes_from_the_latest_revision() {
         blocking::Client::new(ClientConfig { endpoints, timeout: TIMEOUT, ..ClientConfig::default() })
             .unwrap();
     let request = WatchRequest { keys: Keys::One("a".into()), since: None, previous: false };
-    let watcher = client.watch(request, blocking::Call::default()).unwrap();
+    let watcher = client.store().watch_with(request).unwrap();
     assert_eq!(watcher.revision().0, 3);
     let soon = blocking::Call { timeout: Some(Duration::from_millis(500)), ..blocking::Call::default() };
     assert_eq!(watcher.next(blocking::Call::default()).unwrap().unwrap().revision.0, 5);
@@ -176,7 +179,7 @@ async fn a_watch_whose_calls_are_cancelled_leaves_a_silent_node() {
     let config = ClientConfig { endpoints: vec![server.address.clone()], ..ClientConfig::default() };
     let client = Client::new(config).unwrap().with_timeout(Duration::MAX);
     let request = WatchRequest { keys: Keys::all(), since: None, previous: false };
-    let mut watcher = client.watch(request).await.unwrap();
+    let mut watcher = client.start_watch(request).await.unwrap();
     let began = Instant::now();
     while tokio::time::timeout(tick, watcher.next()).await.is_err() {
         assert!(began.elapsed() < Duration::from_secs(30), "the watch stays on the silent node");
@@ -194,7 +197,7 @@ async fn later_watches_avoid_a_hung_node() {
     let request = WatchRequest { keys: Keys::One("a".into()), since: Some(LogIndex(3)), previous: false };
     for _ in 0..3 {
         client.shared.endpoints.prefer(0);
-        client.watch(request.clone()).await.unwrap();
+        client.start_watch(request.clone()).await.unwrap();
     }
     assert_eq!((hung.seen().len(), healthy.seen().len()), (1, 3));
 }

@@ -3,15 +3,17 @@
 use std::time::Instant;
 
 use super::*;
-use crate::blocking::{Call, Store as _, Value, watch_request};
+use crate::NodeBuilder;
+use crate::blocking::{Call, Value, watch_request};
 use crate::client::ClientConfig;
+use crate::machine::Machine;
 use crate::settings::config::Config;
 
 const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 fn node() -> Arc<Node> {
     let config = Config { request_timeout: TEST_TIMEOUT, ..Config::for_tests("solo".parse().unwrap()) };
-    Arc::new(Node::start(config).unwrap())
+    Arc::new(NodeBuilder::new(config).start_blocking(Machine::store(), Call::default()).unwrap())
 }
 
 fn queue_of(node: &Arc<Node>) -> Queue {
@@ -27,6 +29,13 @@ fn until<T>(mut found: impl FnMut() -> Option<T>) -> T {
         }
         assert!(begun.elapsed() < TEST_TIMEOUT, "it did not happen in time");
         std::thread::sleep(Duration::from_millis(1));
+    }
+}
+
+fn outcome(output: Result<Output, Failure>) -> Outcome {
+    match output.unwrap() {
+        Output::Outcome(outcome) => outcome,
+        other => panic!("{other:?}"),
     }
 }
 
@@ -57,8 +66,8 @@ fn the_calls_on_a_key_keep_their_order() {
             }
         }
         for _ in 0..90 {
-            let event = until(|| queue.take());
-            match event.outcome.unwrap() {
+            let event = until(|| queue.take_completion());
+            match outcome(event.output) {
                 Outcome::Found(item) => assert_eq!(item.value.len(), event.tag),
                 other => assert!(matches!(other, Outcome::Written(_)), "{other:?}"),
             }
@@ -73,7 +82,7 @@ fn a_full_queue_refuses_calls_until_events_are_taken() {
     let admitted: Vec<EventSender> = (0..10_000).map(|tag| queue.events.admit(tag, 0).unwrap()).collect();
     drop(admitted);
     assert_eq!(queue.begin(get("k"), 0).unwrap_err().code, FailureCode::Overloaded, "unread events count");
-    assert_eq!(std::iter::from_fn(|| queue.take()).count(), 10_000);
+    assert_eq!(std::iter::from_fn(|| queue.take_completion()).count(), 10_000);
 
     let large = queue.events.admit(0, 64 << 20).unwrap();
     assert!(queue.begin(get("k"), 0).unwrap_err().message.contains("64 MiB"));
@@ -88,24 +97,27 @@ fn calls_wait_while_large_responses_are_unread() {
     queue.begin(get("k"), 1).unwrap();
     std::thread::sleep(Duration::from_millis(500));
     assert_eq!(queue.events.unread(), 1);
-    assert_eq!(queue.take().unwrap().tag, 0);
-    assert_eq!(until(|| queue.take()).outcome, Ok(Outcome::NotSet("k".to_owned())));
+    assert_eq!(queue.take_completion().unwrap().tag, 0);
+    assert_eq!(outcome(until(|| queue.take_completion()).output), Outcome::NotSet("k".to_owned()));
 }
 
 #[test]
 fn a_watch_that_is_not_read_pauses_and_misses_nothing() {
     let node = node();
     let queue = queue_of(&node);
-    queue.watch(watch_request("/api/watch").unwrap(), 7).unwrap();
-    until(|| queue.take()).outcome.unwrap();
-    let write = |_| node.set("k", value(500_000), Call::default()).unwrap().revision;
+    queue.watch_changes(watch_request("/api/watch").unwrap(), 7).unwrap();
+    until(|| queue.take_completion()).output.unwrap();
+    let write = |_| node.store().set("k", value(500_000)).unwrap().revision;
     let revisions: Vec<_> = (0..12).map(write).collect();
-    until(|| (queue.events.unread() >= 7).then_some(()));
+    until(|| (queue.events.unread() >= 9).then_some(()));
     std::thread::sleep(Duration::from_millis(300));
-    assert_eq!(queue.events.unread(), 7, "4 MiB in base64");
+    assert_eq!(queue.events.unread(), 9, "4 MiB");
     for revision in revisions {
-        let event = until(|| queue.take());
-        assert!(event.more && matches!(event.outcome, Ok(Outcome::Changes(at, _)) if at == revision));
+        let event = until(|| queue.take_completion());
+        assert!(
+            event.more
+                && matches!(event.output, Ok(Output::Changes(changes)) if changes.revision == revision)
+        );
     }
 }
 
@@ -135,7 +147,7 @@ fn nodes_and_clients_offer_the_same_requests() {
         }
         for name in ["keys?prefix=a", "leases", "members", "status", "why", "tokens"] {
             queue.begin(request(&format!("GET /api/{name}")), 0).unwrap();
-            until(|| queue.take()).outcome.unwrap();
+            until(|| queue.take_completion()).output.unwrap();
         }
     }
 }
@@ -145,16 +157,19 @@ fn a_watch_that_begins_without_a_leader_waits_for_one() {
     let dir = tempfile::tempdir().unwrap();
     let mut configs = crate::machine::tests::cluster(&["a", "b"], dir.path());
     configs[0].request_timeout = Duration::from_millis(300);
-    let node = Arc::new(Node::start(configs[0].clone()).unwrap());
+    let node = Arc::new(
+        NodeBuilder::new(configs[0].clone()).start_blocking(Machine::store(), Call::default()).unwrap(),
+    );
     let (_client, queues) = queues_of(&node, Duration::from_millis(300));
     for queue in &queues {
-        queue.watch(watch_request("/api/watch").unwrap(), 0).unwrap();
-        let event = until(|| queue.take());
-        assert!(event.more && event.outcome.is_err(), "{:?}", event.outcome);
+        queue.watch_changes(watch_request("/api/watch").unwrap(), 0).unwrap();
+        let event = until(|| queue.take_completion());
+        assert!(event.more && event.output.is_err(), "{:?}", event.output);
     }
-    let _other = Node::start(configs[1].clone()).unwrap();
+    let _other =
+        NodeBuilder::new(configs[1].clone()).start_blocking(Machine::store(), Call::default()).unwrap();
     for queue in &queues {
-        let event = until(|| queue.take().filter(|event| event.outcome.is_ok() || !event.more));
-        assert!(matches!(event.outcome, Ok(Outcome::Changes(..))), "{:?}", event.outcome);
+        let event = until(|| queue.take_completion().filter(|event| event.output.is_ok() || !event.more));
+        assert!(matches!(event.output, Ok(Output::Changes(_))), "{:?}", event.output);
     }
 }

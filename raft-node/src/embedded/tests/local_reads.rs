@@ -112,15 +112,15 @@ fn a_blocking_node_reads_and_waits() {
 }
 
 #[tokio::test]
-async fn a_store_keeps_its_node_running_and_a_session_does_not() {
+async fn a_store_keeps_its_node_running_and_a_node_handle_does_not() {
     let counter = start(Counter(0));
-    let (store, session) = (counter.store(), counter.session());
+    let (store, node) = (counter.store(), counter.node().clone());
     drop(counter);
     store.set("key", 1).await.unwrap();
     let _watch = store.watch("key").await.unwrap();
     let lease = store.lease(Duration::from_secs(600)).await.unwrap();
     drop((store, lease));
-    session.node().stopped().await.unwrap();
+    node.stopped().await.unwrap();
 }
 
 #[tokio::test]

@@ -8,8 +8,10 @@ use bytes::Bytes;
 use futures_util::FutureExt as _;
 use tempfile::TempDir;
 
-use super::{Sum, cluster, patient, until};
-use crate::blocking::{Administration, Client, FailureCode, Node, Store, Value};
+use super::{Sum, TIMEOUT, cluster, patient, until};
+use crate::NodeBuilder;
+use crate::blocking::tests::{explain_json, status_json};
+use crate::blocking::{Administration, Client, FailureCode, Node, Value};
 use crate::client::ClientConfig;
 use crate::machine::{Committed, Hosted, Machine};
 use crate::settings::config::Config;
@@ -79,7 +81,12 @@ impl Member {
         let [counter, other] = [(); 2].map(|()| Arc::<Counter>::default());
         let hosted = |counter: &Arc<Counter>| Box::new(Arc::clone(counter)) as Box<dyn Hosted>;
         let machine = Machine::store().and(hosted(&counter)).and(hosted(&other)).named("other");
-        Member { node: Node::start_with(config.clone(), machine, patient()).unwrap(), config, counter, other }
+        Member {
+            node: NodeBuilder::new(config.clone()).start_blocking(machine, patient()).unwrap(),
+            config,
+            counter,
+            other,
+        }
     }
 
     fn restart(self) -> Member {
@@ -88,16 +95,16 @@ impl Member {
     }
 
     fn add(&self) -> Bytes {
-        self.node.propose_on(Some("counter"), Bytes::new(), patient()).unwrap()
+        self.node.store().with_timeout(TIMEOUT).propose(Some("counter"), Bytes::new()).unwrap()
     }
 
     fn wait_for(&self, count: &str) {
-        let read = || self.node.query_on(Some("counter"), Bytes::new(), patient());
+        let read = || self.node.store().with_timeout(TIMEOUT).query(Some("counter"), Bytes::new());
         until("it has the count", || read().is_ok_and(|found| found == count));
     }
 
     fn why(&self) -> String {
-        self.node.explain(patient()).unwrap()
+        explain_json(&self.node.store())
     }
 }
 
@@ -107,7 +114,7 @@ fn members(dir: &TempDir) -> Vec<Member> {
         cluster(&["a", "b", "c"], dir.path()).into_iter().map(Member::start).collect();
     members[0].add();
     members.iter().for_each(|member| member.wait_for("1"));
-    members.sort_by_cached_key(|it| !it.node.status(patient()).unwrap().contains(r#""state":"leader""#));
+    members.sort_by_cached_key(|it| !status_json(&it.node.store()).contains(r#""state":"leader""#));
     members
 }
 
@@ -153,8 +160,8 @@ fn healing_is_retried_while_the_node_counts_towards_the_quorum() {
     counter.refuses_snapshots.store(true, SeqCst);
     members[0].add();
     until("it backs off", || members[1].why().contains("The next one is in"));
-    node.set("key", Value::Json("1".into()), patient()).unwrap();
-    assert!(node.get("key", patient()).unwrap().is_some());
+    node.store().with_timeout(TIMEOUT).set("key", Value::Json("1".into())).unwrap();
+    assert!(node.store().with_timeout(TIMEOUT).get("key").unwrap().is_some());
     counter.refuses_snapshots.store(false, SeqCst);
     members[1].wait_for("2");
 }
@@ -167,7 +174,10 @@ fn a_call_waits_while_its_replica_heals_and_is_applied_once() {
         let member = &members[failing];
         member.counter.fails.store(true, SeqCst);
         assert_eq!(member.add(), "2");
-        assert_eq!(member.node.query_on(Some("counter"), Bytes::new(), patient()).unwrap(), "2");
+        assert_eq!(
+            member.node.store().with_timeout(TIMEOUT).query(Some("counter"), Bytes::new()).unwrap(),
+            "2"
+        );
         assert_eq!(member.counter.restores.load(SeqCst), 1);
     }
 }
@@ -178,13 +188,15 @@ fn calls_fail_before_their_timeout_if_no_replica_is_healthy() {
     let members = members(&dir);
     members.iter().for_each(|member| member.counter.fails.store(true, SeqCst));
     let (began, on) = (std::time::Instant::now(), Some("counter"));
-    assert!(members[1].node.propose_on(on, Bytes::new(), patient()).unwrap_err().maybe_happened());
+    assert!(
+        members[1].node.store().with_timeout(TIMEOUT).propose(on, Bytes::new()).unwrap_err().maybe_happened()
+    );
     let endpoints = members.iter().map(|member| member.config.advertised()).collect();
     let client = Client::new(ClientConfig { endpoints, ..ClientConfig::default() }).unwrap();
-    let read = client.query_on(on, Bytes::new(), patient());
-    let write = client.propose_on(on, Bytes::new(), patient());
-    for failure in
-        [read, write, members[0].node.query_on(on, Bytes::new(), patient())].map(Result::unwrap_err)
+    let read = client.store().with_timeout(TIMEOUT).query(on, Bytes::new());
+    let write = client.store().with_timeout(TIMEOUT).propose(on, Bytes::new());
+    for failure in [read, write, members[0].node.store().with_timeout(TIMEOUT).query(on, Bytes::new())]
+        .map(Result::unwrap_err)
     {
         assert!(failure.code == FailureCode::Failed && failure.message.contains("as planned"), "{failure}");
     }

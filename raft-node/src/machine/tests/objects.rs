@@ -8,27 +8,29 @@ use bytes::Bytes;
 use serde_json::{Value as Json, json};
 use tokio::task::JoinSet;
 
-use super::{Sum, VersionedCounter, alone, cluster, patient, until};
-use crate::blocking::{Administration, AppClient, Call, Client, FailureCode, Node, Replicated, Store, Value};
+use super::{Sum, TIMEOUT, VersionedCounter, alone, cluster, patient, until};
+use crate::NodeBuilder;
+use crate::blocking::tests::{explain_json, status_json};
+use crate::blocking::{Administration, AppClient, BlockingStore, Call, Client, FailureCode, Node, Value};
 use crate::client::ClientConfig;
 use crate::machine::{Committed, Machine, StateMachine};
 use crate::node::WriteOptions;
 use crate::settings::config::Config;
 
 fn status(node: &Node) -> Json {
-    serde_json::from_str(&node.status(patient()).unwrap()).unwrap()
+    serde_json::from_str(&status_json(&node.store())).unwrap()
 }
 
-fn set(store: &impl Store, number: u32) {
-    store.set("k", Value::Json(number.to_string().into()), patient()).unwrap();
+fn set(store: &BlockingStore, number: u32) {
+    store.with_timeout(TIMEOUT).set("k", number).unwrap();
 }
 
 fn get(node: &Node) -> Value {
-    node.get("k", patient()).unwrap().unwrap().value
+    node.store().with_timeout(TIMEOUT).get("k").unwrap().unwrap().value
 }
 
 fn add(node: &Node, on: &str) -> Result<Bytes, crate::Failure> {
-    node.propose_on(Some(on), Bytes::from_static(b"1"), patient())
+    node.store().with_timeout(TIMEOUT).propose(Some(on), Bytes::from_static(b"1"))
 }
 
 fn client_of(config: &Config) -> ClientConfig {
@@ -44,11 +46,11 @@ fn the_store_and_objects_keep_their_states_through_a_snapshot_and_a_restart() {
             .and(VersionedCounter::<1>::default())
             .and(Sum::default())
             .named("more");
-        Replicated::<Sum>::start_with(config.clone(), machine).unwrap()
+        NodeBuilder::new(config.clone()).start_blocking_replicated::<Sum>(machine).unwrap()
     };
     let mut sums: Vec<_> = configs.iter().map(start).collect();
     for round in 1..=2 {
-        set(sums[0].node(), round);
+        set(&sums[0].store(), round);
         sums[0].propose(&1, patient()).unwrap().unwrap();
         sums[1].object_named::<Sum>("more").unwrap().propose(&10, patient()).unwrap().unwrap();
         sums[2]
@@ -91,25 +93,30 @@ fn a_running_cluster_gets_an_object_and_keeps_it() {
     let dir = tempfile::tempdir().unwrap();
     let configs = cluster(&["a", "b"], dir.path());
     let with_sum = |config: &Config| {
-        Node::start_with(config.clone(), Machine::store().and(Sum::default()), patient()).unwrap()
+        NodeBuilder::new(config.clone())
+            .start_blocking(Machine::store().and(Sum::default()), patient())
+            .unwrap()
     };
     let a = with_sum(&configs[0]);
-    let b = Node::start(configs[1].clone()).unwrap();
-    set(&a, 1);
+    let b = NodeBuilder::new(configs[1].clone()).start_blocking(Machine::store(), Call::default()).unwrap();
+    set(&a.store(), 1);
     let early = add(&a, "sum").unwrap_err();
     assert_eq!(early.code, FailureCode::OtherStateMachine);
     assert!(early.message.ends_with("runs sum only once all members have it: b lacks it"), "{early}");
-    assert!(a.explain(patient()).unwrap().contains("object_unused"));
+    assert!(explain_json(&a.store()).contains("object_unused"));
     a.ready(patient()).unwrap();
     drop(b);
     let b = with_sum(&configs[1]);
     assert_eq!(add(&b, "sum").unwrap(), r#"{"Ok":1}"#);
-    let unnamed = a.propose(Bytes::from_static(b"1"), patient()).unwrap_err();
+    let unnamed = a.store().with_timeout(TIMEOUT).propose(None, Bytes::from_static(b"1")).unwrap_err();
     assert!(unnamed.message.ends_with("with the objects sum: name one with `on`"), "{unnamed}");
     b.snapshot(patient()).unwrap();
     until("b has the snapshot", || status(&b)["snapshot_index"] != 0);
     drop(b);
-    let why = Node::start(configs[1].clone()).unwrap_err().message;
+    let why = NodeBuilder::new(configs[1].clone())
+        .start_blocking(Machine::store(), Call::default())
+        .unwrap_err()
+        .message;
     assert!(why.contains("object sum") && why.contains("keep the object in the program"), "{why}");
     let b = with_sum(&configs[1]);
     assert_eq!(add(&b, "sum").unwrap(), r#"{"Ok":2}"#);
@@ -119,12 +126,13 @@ fn a_running_cluster_gets_an_object_and_keeps_it() {
 #[test]
 fn a_new_member_without_an_object_learns_which_it_lacks() {
     let first = Config::for_tests("a".parse().unwrap());
-    let first = Node::start_with(first, Machine::store().and(Sum::default()), patient()).unwrap();
+    let first =
+        NodeBuilder::new(first).start_blocking(Machine::store().and(Sum::default()), patient()).unwrap();
     add(&first, "sum").unwrap();
     let join = vec![first.inner().config().advertised()];
     let second = Config { join, peers: [].into(), ..Config::for_tests("b".parse().unwrap()) };
-    let _second = Node::start(second).unwrap();
-    until("the leader says why", || first.explain(patient()).unwrap().contains("it lacks the object sum"));
+    let _second = NodeBuilder::new(second).start_blocking(Machine::store(), Call::default()).unwrap();
+    until("the leader says why", || explain_json(&first.store()).contains("it lacks the object sum"));
     assert_eq!(add(&first, "sum").unwrap(), r#"{"Ok":2}"#);
 }
 
@@ -132,7 +140,7 @@ fn a_new_member_without_an_object_learns_which_it_lacks() {
 fn objects_need_names_of_their_own_and_keep_their_kind() {
     let dir = tempfile::tempdir().unwrap();
     let config = alone(dir.path());
-    let start = |machine| Node::start_with(config.clone(), machine, patient());
+    let start = |machine| NodeBuilder::new(config.clone()).start_blocking(machine, patient());
     let sum = || Machine::from(Sum::default());
     let many = (0..256).fold(sum(), |machine, number| machine.and(sum()).named(format!("n{number}")));
     for (machine, why) in [
@@ -144,7 +152,7 @@ fn objects_need_names_of_their_own_and_keep_their_kind() {
         let refused = start(machine).unwrap_err();
         assert!(refused.code == FailureCode::Config && refused.message.contains(why), "{refused}");
     }
-    set(&start(Machine::store()).unwrap(), 1);
+    set(&start(Machine::store()).unwrap().store(), 1);
     let refused = start(sum()).unwrap_err();
     assert!(refused.message.contains("add it as a shared object"), "{refused}");
 }
@@ -173,7 +181,7 @@ impl StateMachine for BlockingMachine {
 /// Starts a node with the objects `gate` and `sum`.
 fn start_with_gate(config: Config, gate: &BlockingMachine) -> Node {
     let machine = Machine::store().and(Machine::new("gate", gate.clone())).and(Sum::default());
-    let node = Node::start_with(config, machine, patient()).unwrap();
+    let node = NodeBuilder::new(config).start_blocking(machine, patient()).unwrap();
     add(&node, "gate").unwrap();
     node
 }
@@ -194,7 +202,7 @@ fn an_object_that_hangs_uses_up_only_its_own_requests() {
         until("its requests are taken", || waiting(&node) == 4);
         let refused = add(&node, "gate").map_err(|failure| failure.code);
         let metrics = node.metrics(patient()).unwrap();
-        set(&node, 1);
+        set(&node.store(), 1);
         let other = add(&node, "sum");
         let ready = node.ready(Call::default());
         gate.is_shut.store(false, SeqCst);
@@ -211,34 +219,34 @@ fn a_client_reaches_the_store_while_many_of_its_calls_wait_for_an_object() {
     let gate = BlockingMachine::default();
     let node = start_with_gate(Config::for_tests("a".parse().unwrap()), &gate);
     let client = Client::new(client_of(node.inner().config())).unwrap();
-    set(&client, 1);
+    set(&client.store(), 1);
     gate.is_shut.store(true, SeqCst);
     let stored = client.wait(patient(), async |client| {
         // More bytes than a node takes from one connection.
         let mut calls = JoinSet::new();
         for _ in 0..100 {
             let client = client.clone();
-            calls.spawn(async move { client.propose_on(Some("gate"), vec![0; 16_000].into()).await });
+            calls.spawn(async move { client.store().propose(Some("gate"), vec![0; 16_000].into()).await });
         }
         while node.inner().status().await.objects[0].waiting < 60 {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
-        client.set_value("k", Value::Json("2".into())).await
+        Ok(client.store().set("k", 2).await)
     });
     gate.is_shut.store(false, SeqCst);
-    stored.unwrap();
+    stored.unwrap().unwrap();
 }
 
 #[tokio::test]
 async fn a_node_with_a_busy_object_is_healthy() {
     let gate = Machine::new("gate", BlockingMachine::default());
-    let node = crate::Node::start_with(Config::for_tests("a".parse().unwrap()), gate).unwrap();
+    let node = NodeBuilder::new(Config::for_tests("a".parse().unwrap())).start(gate).unwrap();
     let options = || WriteOptions { timeout: Some(Duration::from_secs(20)), session: None };
-    node.propose(Bytes::new(), options()).await.unwrap();
+    node.propose_command(None, Bytes::new(), options()).await.unwrap();
     let mut calls = JoinSet::new();
     for _ in 0..12 {
         let node = node.clone();
-        calls.spawn(async move { node.propose(Bytes::from_static(b"slow"), options()).await });
+        calls.spawn(async move { node.propose_command(None, Bytes::from_static(b"slow"), options()).await });
     }
     while !calls.is_empty() {
         let _ = tokio::time::timeout(Duration::from_millis(50), calls.join_next()).await;

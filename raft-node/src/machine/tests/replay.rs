@@ -3,8 +3,10 @@
 use bytes::Bytes;
 use raft_core::state_machine::RestoreError;
 
-use super::{Sum, alone, patient};
-use crate::blocking::{Administration, Node, Store, Value};
+use super::{Sum, TIMEOUT, alone, patient};
+use crate::NodeBuilder;
+use crate::blocking::tests::explain_json;
+use crate::blocking::{Administration, Node, Value};
 use crate::machine::{Committed, Machine, StateMachine};
 
 #[test]
@@ -12,13 +14,19 @@ fn a_replay_with_another_result_halts_the_object() {
     let dir = tempfile::tempdir().unwrap();
     let config = alone(dir.path());
     let start = |value| {
-        Node::start_with(config.clone(), Machine::store().and(Sum { value, version: 0 }), patient()).unwrap()
+        NodeBuilder::new(config.clone())
+            .start_blocking(Machine::store().and(Sum { value, version: 0 }), patient())
+            .unwrap()
     };
-    let ask = |node: &Node| node.query_on(Some("sum"), Bytes::from_static(b"null"), patient());
-    assert_eq!(start(0).propose_on(Some("sum"), Bytes::from_static(b"7"), patient()).unwrap(), r#"{"Ok":7}"#);
+    let ask =
+        |node: &Node| node.store().with_timeout(TIMEOUT).query(Some("sum"), Bytes::from_static(b"null"));
+    assert_eq!(
+        start(0).store().with_timeout(TIMEOUT).propose(Some("sum"), Bytes::from_static(b"7")).unwrap(),
+        r#"{"Ok":7}"#
+    );
 
     let changed = start(100);
-    changed.set("the store", Value::Json("1".into()), patient()).unwrap();
+    changed.store().with_timeout(TIMEOUT).set("the store", Value::Json("1".into())).unwrap();
     let message = ask(&changed).unwrap_err().message;
     assert!(message.contains(", 7, has another result on replay"), "{message}");
     drop(changed);
@@ -53,13 +61,16 @@ impl StateMachine for PanicsInRestore {
 fn a_panic_in_a_restore_halts_the_object() {
     let dir = tempfile::tempdir().unwrap();
     let config = alone(dir.path());
-    let start =
-        || Node::start_with(config.clone(), Machine::new("seats", PanicsInRestore), patient()).unwrap();
+    let start = || {
+        NodeBuilder::new(config.clone())
+            .start_blocking(Machine::new("seats", PanicsInRestore), patient())
+            .unwrap()
+    };
     let node = start();
-    node.set("the store", Value::Json("1".into()), patient()).unwrap();
+    node.store().with_timeout(TIMEOUT).set("the store", Value::Json("1".into())).unwrap();
     node.snapshot(patient()).unwrap();
     drop(node);
     let node = start();
-    assert!(node.get("the store", patient()).unwrap().is_some());
-    assert!(node.explain(patient()).unwrap().contains("an unknown field"));
+    assert!(node.store().with_timeout(TIMEOUT).get("the store").unwrap().is_some());
+    assert!(explain_json(&node.store()).contains("an unknown field"));
 }

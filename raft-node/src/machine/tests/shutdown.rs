@@ -5,8 +5,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use raft_core::types::NodeId;
 
-use super::{cluster, patient, until};
-use crate::blocking::{FailureCode, Node, Store};
+use super::{TIMEOUT, cluster, patient, until};
+use crate::NodeBuilder;
+use crate::blocking::FailureCode;
+use crate::blocking::tests::{explain_json, status_json};
 use crate::machine::{Committed, Machine, StateMachine};
 use crate::node::{ReadOptions, RequestError, WriteOptions};
 use crate::settings::config::Config;
@@ -44,16 +46,18 @@ fn config() -> Config {
 
 #[test]
 fn a_read_during_which_the_node_fails_says_why() {
-    let node = Node::start_with(config(), tired(), patient()).unwrap();
-    node.propose(Bytes::new(), patient()).unwrap();
+    let node = NodeBuilder::new(config()).start_blocking(tired(), patient()).unwrap();
+    node.store().with_timeout(TIMEOUT).propose(None, Bytes::new()).unwrap();
     std::thread::scope(|scope| {
-        scope.spawn(|| node.propose(Bytes::from_static(b"fail"), patient()).unwrap_err());
+        scope.spawn(|| {
+            node.store().with_timeout(TIMEOUT).propose(None, Bytes::from_static(b"fail")).unwrap_err()
+        });
         until("the command is applied", || IS_FAILING.swap(false, SeqCst));
-        let failed = node.query(Bytes::new(), patient()).unwrap_err();
+        let failed = node.store().with_timeout(TIMEOUT).query(None, Bytes::new()).unwrap_err();
         assert_eq!(failed.code, FailureCode::Failed, "{failed}");
         assert!(failed.message.contains("it sleeps"), "{failed}");
     });
-    let message = node.explain(patient()).unwrap();
+    let message = explain_json(&node.store());
     assert!(message.contains("halted the object tired: the state machine tired"), "{message}");
 }
 
@@ -62,9 +66,9 @@ fn a_read_during_which_the_node_stops_says_so() {
     let dir = tempfile::tempdir().unwrap();
     // Its peer never starts, so it has no leader.
     let config = cluster(&["a", "b"], dir.path()).remove(0);
-    let node = Node::start_with(config, tired(), patient()).unwrap();
+    let node = NodeBuilder::new(config).start_blocking(tired(), patient()).unwrap();
     std::thread::scope(|scope| {
-        let read = scope.spawn(|| node.query(Bytes::new(), patient()).unwrap_err());
+        let read = scope.spawn(|| node.store().with_timeout(TIMEOUT).query(None, Bytes::new()).unwrap_err());
         std::thread::sleep(SHORT_WAIT / 3);
         node.stop(patient()).unwrap();
         assert_eq!(read.join().unwrap().code, FailureCode::ShuttingDown);
@@ -74,14 +78,14 @@ fn a_read_during_which_the_node_stops_says_so() {
 /// Tokio's clock then jumps ahead whenever the test waits for the node.
 #[tokio::test(start_paused = true)]
 async fn a_test_may_stop_the_clock() {
-    let node = crate::Node::start_with(config(), tired()).unwrap();
-    node.propose(Bytes::new(), WriteOptions::default()).await.unwrap();
+    let node = NodeBuilder::new(config()).start(tired()).unwrap();
+    node.propose_command(None, Bytes::new(), WriteOptions::default()).await.unwrap();
     let query = Bytes::from_static(b"x");
-    assert_eq!(node.query(query.clone(), ReadOptions::default()).await.unwrap(), query);
+    assert_eq!(node.run_query(None, query.clone(), ReadOptions::default()).await.unwrap(), query);
     let endless = ReadOptions { timeout: Some(Duration::MAX), ..ReadOptions::default() };
-    assert_eq!(node.query(query.clone(), endless).await.unwrap(), query);
+    assert_eq!(node.run_query(None, query.clone(), endless).await.unwrap(), query);
     let short = ReadOptions { timeout: Some(SHORT_WAIT), ..ReadOptions::default() };
-    let late = node.query(Bytes::from_static(b"slow"), short).await;
+    let late = node.run_query(None, Bytes::from_static(b"slow"), short).await;
     assert_eq!(late, Err(RequestError::ReadTimeout));
     node.stop().await;
 }
@@ -95,12 +99,12 @@ fn a_stop_takes_a_snapshot_only_if_the_object_wants_one() {
             let machine = Machine::from(super::Sum::default());
             let machine =
                 machine.with_replay_guard(String::new(), drop, move |is_final, _| is_final && is_wanted);
-            Node::start_with(config.clone(), machine, patient()).unwrap()
+            NodeBuilder::new(config.clone()).start_blocking(machine, patient()).unwrap()
         };
         let node = start();
-        node.propose(Bytes::from_static(b"1"), patient()).unwrap();
+        node.store().with_timeout(TIMEOUT).propose(None, Bytes::from_static(b"1")).unwrap();
         node.stop(patient()).unwrap();
         drop(node);
-        assert_eq!(start().status(patient()).unwrap().contains(r#""snapshot_index":0,"#), !is_wanted);
+        assert_eq!(status_json(&start().store()).contains(r#""snapshot_index":0,"#), !is_wanted);
     }
 }

@@ -3,8 +3,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use raft_core::types::{NodeId, Time};
 
-use super::{patient, until};
-use crate::blocking::Node;
+use super::{TIMEOUT, patient, until};
+use crate::NodeBuilder;
 use crate::machine::{Committed, Machine, StateMachine};
 use crate::settings::config::Config;
 
@@ -54,11 +54,13 @@ impl StateMachine for TimerMachine {
 #[test]
 fn a_timer_of_a_state_machine_adds_its_command_to_the_log() {
     let machine = Machine::new("alarm", TimerMachine::default());
-    let node = Node::start_with(Config::for_tests(NodeId::new("a").unwrap()), machine, patient()).unwrap();
+    let node = NodeBuilder::new(Config::for_tests(NodeId::new("a").unwrap()))
+        .start_blocking(machine, patient())
+        .unwrap();
     for times in ["1", "2"] {
-        node.propose(Bytes::from_static(b"set"), patient()).unwrap();
-        until("it rings", || node.query(Bytes::new(), patient()).unwrap() == times);
+        node.store().with_timeout(TIMEOUT).propose(None, Bytes::from_static(b"set")).unwrap();
+        until("it rings", || node.store().with_timeout(TIMEOUT).query(None, Bytes::new()).unwrap() == times);
         std::thread::sleep(3 * TIMER_DELAY);
-        assert_eq!(node.query(Bytes::new(), patient()).unwrap(), times);
+        assert_eq!(node.store().with_timeout(TIMEOUT).query(None, Bytes::new()).unwrap(), times);
     }
 }

@@ -69,9 +69,8 @@ fn a_command_has_the_defaults_after_a_panic_or_if_the_node_must_not_wait() {
     let (default_object, command) = (spawn(probe()), Bytes::from_static(&[3]));
     assert_eq!(classes(&default_object, Bytes::new()), (Level::FIRST, false));
     assert_eq!(classes(&default_object, command.clone()), (Level(3), true));
-    for other in [probe().on_its_own_thread(), Machine::store().and(probe())] {
-        assert_eq!(classes(&spawn(other), command.clone()), (Level::FIRST, false));
-    }
+    let named_object = spawn(Machine::store().and(probe()));
+    assert_eq!(classes(&named_object, command), (Level::FIRST, false));
 }
 
 /// It restores no snapshot.

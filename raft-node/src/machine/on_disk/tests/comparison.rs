@@ -9,13 +9,16 @@ use raft_core::types::LogIndex;
 use tempfile::TempDir;
 
 use super::until;
-use crate::blocking::{Administration, Call, Node, Store};
+use crate::NodeBuilder;
+use crate::blocking::tests::explain_json;
+use crate::blocking::{Administration, Call, Node};
 use crate::machine::tests::cluster;
 use crate::machine::{Committed, CopyTask, Machine, OnDisk};
 use crate::node::RequestError;
 use crate::settings::config::Config;
 
-const CALL: Call<'_> = Call { timeout: Some(Duration::from_secs(30)), consistency: None, interrupted: None };
+const TIMEOUT: Duration = Duration::from_secs(30);
+const CALL: Call<'_> = Call { timeout: Some(TIMEOUT), consistency: None, interrupted: None };
 
 /// What a deployment can change.
 #[derive(Clone, Copy)]
@@ -78,7 +81,7 @@ struct Cluster {
 fn start(config: &Config, code: Code) -> Node {
     let total = Total { code, file: PathBuf::new(), total: 0, copied: 0 };
     let machine = Machine::on_disk("total", total).with_version(code.version);
-    Node::start_with(config.clone(), machine, CALL).unwrap()
+    NodeBuilder::new(config.clone()).start_blocking(machine, CALL).unwrap()
 }
 
 fn block_on<T>(future: impl Future<Output = T>) -> T {
@@ -103,12 +106,15 @@ impl Cluster {
 
     /// Applies a command, and returns the totals.
     fn add(&self) -> Vec<u64> {
-        self.nodes[0].propose(Bytes::new(), CALL).unwrap();
+        self.nodes[0].store().with_timeout(TIMEOUT).propose(None, Bytes::new()).unwrap();
         self.totals()
     }
 
     fn totals(&self) -> Vec<u64> {
-        let total = |node: &Node| serde_json::from_slice(&node.query(Bytes::new(), CALL).unwrap()).unwrap();
+        let total = |node: &Node| {
+            serde_json::from_slice(&node.store().with_timeout(TIMEOUT).query(None, Bytes::new()).unwrap())
+                .unwrap()
+        };
         self.nodes.iter().map(total).collect()
     }
 
@@ -121,7 +127,7 @@ impl Cluster {
     }
 
     fn reports(&self, at: usize, code: &str) -> bool {
-        self.nodes[at].explain(CALL).unwrap().contains(code)
+        explain_json(&self.nodes[at].store()).contains(code)
     }
 
     /// Returns how many replicas were replaced.

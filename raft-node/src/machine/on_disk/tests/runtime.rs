@@ -110,8 +110,8 @@ impl Host {
 
     /// Starts a node outside any runtime, and applies a command.
     fn start_blocking(&self) -> blocking::Node {
-        let node = blocking::Node::start_with(self.config.clone(), self.machine(), CALL).unwrap();
-        node.propose_on(Some("it"), Bytes::new(), CALL).unwrap();
+        let node = NodeBuilder::new(self.config.clone()).start_blocking(self.machine(), CALL).unwrap();
+        node.store().with_timeout(TIMEOUT).propose(Some("it"), Bytes::new()).unwrap();
         node
     }
 
@@ -132,9 +132,9 @@ impl Host {
 fn a_blocking_node_runs_every_callback_in_a_runtime() {
     let host = Host::new();
     let node = host.start_blocking();
-    node.query_on(Some("it"), Bytes::new(), CALL).unwrap();
+    node.store().with_timeout(TIMEOUT).query(Some("it"), Bytes::new()).unwrap();
     node.snapshot(CALL).unwrap();
-    node.propose_on(Some("it"), Bytes::new(), CALL).unwrap();
+    node.store().with_timeout(TIMEOUT).propose(Some("it"), Bytes::new()).unwrap();
     node.stop(CALL).unwrap();
     host.assert_saved_at_stop();
     let all = ["open", "run_version", "apply", "query", "save", "copy", "copy task", "close", "drop"];
@@ -175,6 +175,6 @@ async fn a_stop_uses_the_callers_workers() {
 fn a_start_that_fails_drops_the_object_in_a_runtime() {
     let host = Host::new();
     let _occupied = TcpListener::bind(host.config.advertised()).unwrap();
-    blocking::Node::start_with(host.config.clone(), host.machine(), CALL).unwrap_err();
+    NodeBuilder::new(host.config.clone()).start_blocking(host.machine(), CALL).unwrap_err();
     until("the object is dropped", || host.calls.end_with(&["drop"]));
 }
