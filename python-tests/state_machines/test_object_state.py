@@ -2,13 +2,14 @@
 
 import itertools
 import json
+import re
 import threading
 from dataclasses import dataclass, field
 
 import pytest
 from raft_harness import eventually
 from raft_py import replicated
-from raft_py._objects.machine_host import MachineFailure, MachineHost
+from raft_py._objects.machine_host import MachineFailure, MachineHost, SnapshotFailure
 
 
 def add(host: MachineHost, name: str) -> None:
@@ -59,6 +60,32 @@ def test_a_slot_with_an_unsupported_value_is_omitted_and_prevents_the_final_snap
     add(host := MachineHost(first), "ann")
     MachineHost(second).restore(host.snapshot())
     assert (second.users, second.lock, host.wants_final_snapshot()) == (["ann"], lock, False)
+
+
+@pytest.mark.parametrize(
+    ("report", "fault"),
+    [
+        (lambda self: {"total": len(self.users)}, "lacks users"),
+        (lambda self: self.users, "has the type list"),
+    ],
+)
+def test_a_method_named_snapshot_that_returns_a_report_is_refused(report, fault):
+    with pytest.raises(TypeError, match=rf"Users\.snapshot, which {fault}: give that method another name"):
+        MachineHost(variant(snapshot=report))
+
+
+def test_a_snapshot_without_restore_fails_once_it_lacks_an_attribute():
+    add(host := MachineHost(variant(snapshot=lambda self: {} if self.users else {"users": []})), "ann")
+    with pytest.raises(SnapshotFailure, match="lacks users"):
+        host.snapshot()
+
+
+def test_a_snapshot_without_restore_can_omit_a_cache():
+    first, second = (variant(snapshot=lambda self: {"users": self.users}) for _ in range(2))
+    add(host := MachineHost(first), "ann")
+    first.pattern = re.compile("a")
+    MachineHost(second).restore(host.snapshot())
+    assert second.users == ["ann"]
 
 
 def test_a_restore_unsets_a_slot_that_the_snapshot_lacks():

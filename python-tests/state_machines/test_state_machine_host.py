@@ -273,7 +273,7 @@ def test_own_names_versions_and_snapshots() -> None:
         (type("A", (Bank,), {"errors": 5})(), ConfigError, r"A\.errors is 5: it must be a tuple"),
         (type("A", (), {"add": replicated(lambda _: 1)})(), ConfigError, "A.add .*'<lambda>'.*def add"),
         (
-            type("A", (Bank,), {"snapshot": lambda _: object()})(),
+            type("A", (Bank,), {"snapshot": lambda _: object(), "restore": lambda *_: None})(),
             TypeError,
             "the state of A has the type object.*snapshot",
         ),

@@ -50,6 +50,8 @@ class ObjectState:
         self._container: Any = next(bases, None)
         self.has_extras = bool(self._slots or self._container)
         self._initial_names = {*self._attributes(), *self._slot_values()}
+        self._set_by_init = {it for it in getattr(part, "__dict__", ()) if not hasattr(self._kind, it)}
+        """The attributes that a lone `snapshot` must return. One that the class has too may be a cache."""
         self._class_data = self._hash_class_data()
         self._changed_class_data: set[str] = set()
         self._omitted: set[str] = set()
@@ -112,7 +114,10 @@ class ObjectState:
     def read(self, check: CheckValue | None) -> Values:
         """Returns the state. It omits the extras and cached properties that fail the check."""
         if self._has_snapshot:
-            return Values(self._part.snapshot(), {}, [])
+            state = self._part.snapshot()
+            if not has_method(self._part, "restore"):
+                self._check_consists_of_attributes(state)
+            return Values(state, self._added.changed() if self._added else {}, [])
         # Sorted, because a node that has restored a snapshot may have them in another order.
         attributes = dict(sorted(self._attributes().copy().items()))
         extras = self._extras()
@@ -121,6 +126,25 @@ class ObjectState:
             self._omit_unsupported(attributes, attributes.keys() & cached_properties(self._kind), check)
             self._omitted = self._omit_unsupported(extras, set(extras), check)
         return Values(attributes, extras, deleted)
+
+    def _check_consists_of_attributes(self, state: object) -> None:
+        """Without `restore`, the items of a snapshot replace all attributes, and the others are deleted."""
+        needed = self._set_by_init & getattr(self._part, "__dict__", {}).keys()
+        if not isinstance(state, dict):
+            fault = f"has the type {type(state).__name__}"
+        elif missing := needed - state.keys():
+            fault = f"lacks {', '.join(sorted(missing))}"
+        else:
+            return
+        raise TypeError(
+            f"a restart replaces all attributes with the result of {self._kind.__name__}.snapshot, which "
+            f"{fault}: give that method another name, or add restore(self, state)"
+        )
+
+    def _omit_extras(self, extras: dict[str, Any], check: CheckValue) -> None:
+        names = {name for name, it in extras.items() if not self._codec.supports_type(type(it))}
+        names |= self._unsupported_at_first & extras.keys()
+        self._omitted = self._omit_unsupported(extras, names, check)
 
     def _omit_unsupported(self, values: dict[str, Any], names: set[str], check: CheckValue) -> set[str]:
         for name in names:
