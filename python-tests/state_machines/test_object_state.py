@@ -88,6 +88,31 @@ def test_a_snapshot_without_restore_can_omit_a_cache():
     assert second.users == ["ann"]
 
 
+class Accounts(dict):
+    @replicated
+    def add(self, name):
+        self[name] = 0
+
+
+@pytest.mark.parametrize("in_slot", [False, True])
+def test_one_unsupported_value_in_a_container_fails_the_snapshot(in_slot):
+    it = variant(__slots__=("users",)) if in_slot else Accounts()
+    add(host := MachineHost(it), "ann")
+    if in_slot:
+        it.users.append(object())
+    else:
+        it["bob"] = object()
+    with pytest.raises(SnapshotFailure, match="has the type object"):
+        host.snapshot()
+
+
+def test_handlers_among_the_items_and_a_late_pattern_in_a_slot_do_not_fail_snapshots():
+    slotted = variant(__slots__=("users", "pattern"))
+    hosts = [MachineHost(slotted), MachineHost(Accounts(lower=str.lower))]
+    slotted.pattern = re.compile("a")
+    assert [json.loads(host.snapshot())[2] for host in hosts] == [{"": {"users": []}}, {"": {}}]
+
+
 def test_a_restore_unsets_a_slot_that_the_snapshot_lacks():
     host = MachineHost(users := variant(__slots__=("users", "late")))
     before, users.late = host.snapshot(), 1

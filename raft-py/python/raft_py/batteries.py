@@ -123,7 +123,7 @@ class _Container:
         return f"{type(self).__name__}({self._plain()!r})"
 
 
-declare_traits(_Container, ClassTraits(private_reads=("_plain",)))
+declare_traits(_Container, ClassTraits(private_reads=("_plain",), own_attributes=("_data", "_maxsize")))
 
 
 class _KeysSnapshot(threading.local):

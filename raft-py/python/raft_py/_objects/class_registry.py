@@ -82,8 +82,8 @@ class ClassRegistry:
         if name not in known:
             self.removed_fields[kind] = tuple(sorted((*known, name)))
             warn_visibly_once(
-                f"The stored state has {kind.__name__}.{name}, which is no longer a field. It stays an "
-                "attribute, for a rollback: raise `version`, and move or delete it in run_version"
+                f"The stored state has {kind.__name__}.{name}, which is no longer a field, or never was. It "
+                "stays an attribute: declare it, or raise `version`, and move or delete it in run_version"
             )
 
     def _all(self) -> Iterable[Any]:

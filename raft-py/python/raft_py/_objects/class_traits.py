@@ -19,6 +19,8 @@ class ClassTraits(NamedTuple):
     is_on_disk: bool = False
     leader_stamps: bool = False
     """Whether the leader, instead of the caller, chooses the time and seed of a command."""
+    own_attributes: tuple[str, ...] = ()
+    """If the base class has a `snapshot`, the attributes that it manages. A subclass can add others."""
 
 
 _declared: dict[type, ClassTraits] = {object: ClassTraits()}

@@ -34,9 +34,12 @@ from raft_py._objects.class_registry import (
     model_state,
     undeclared_attributes,
 )
+from raft_py._objects.undeclared_attributes import UndeclaredAttributes
 
 __all__ = ["MAX_DEPTH", "ClassMismatchError", "Codec", "DecodeError"]
 
+_NATIVE_TYPES = frozenset({type(None), bool, str, list, tuple, set, frozenset, dict})
+"""The native module writes these without a converter."""
 _MAX_PLAIN_INT: int = 10**_native.MAX_DIGITS
 
 Conversion = tuple[Optional[str], Any, bool, Optional[dict[str, tuple[Any, ...]]]]
@@ -100,6 +103,7 @@ class Codec:
     def __init__(self, classes: ClassRegistry, *, is_for_snapshots: bool = False) -> None:
         self.is_strict = False
         """Whether to refuse dataclasses with attributes that they do not declare."""
+        self._undeclared = UndeclaredAttributes(self.convert, self.supports_type)
         self._classes = classes
         self._is_for_snapshots = is_for_snapshots
         self._list_decoders = dict(_LIST_DECODERS)
@@ -135,6 +139,22 @@ class Codec:
             return _native.encode(value, self.convert, is_state, limit)
         except (TypeError, RecursionError) as error:
             raise self._unencodable(value, what, error) from None
+
+    def try_encode(self, value: Any) -> bytes | None:
+        """Encodes a part of a state, or returns None if it is unsupported."""
+        try:
+            return _native.encode(value, self.convert, True)
+        except (TypeError, RecursionError):
+            return None
+
+    def begin_snapshot(self) -> UndeclaredAttributes:
+        """Returns what selects the undeclared attributes of dataclasses from now on."""
+        self._undeclared = UndeclaredAttributes(self.convert, self.supports_type)
+        return self._undeclared
+
+    def supports_type(self, kind: type) -> bool:
+        """Whether a type itself is supported, whatever its values contain."""
+        return kind in _NATIVE_TYPES or kind in self._converters or self._classes.name_of(kind) is not None
 
     def decode(self, data: bytes, *, is_state: bool = False) -> Any:
         """Decodes a value. Only a state, which a node has written itself, is not checked for long numbers and
@@ -172,13 +192,14 @@ class Codec:
 
         def convert_record(value: Any) -> Conversion:
             removed = self._classes.removed_fields.get(kind, ())
-            for attribute in () if is_model else undeclared_attributes(value):
+            undeclared = () if is_model else undeclared_attributes(value)
+            for attribute in undeclared:
                 if attribute not in removed:
                     self._refuse(kind, attribute)
             content = model_state(value) if is_model else {name: getattr(value, name) for name in fields}
-            if not (removed and self._is_for_snapshots):
+            if not ((removed or undeclared) and self._is_for_snapshots):
                 return tag, content, not is_frozen, fields
-            kept = {name: vars(value)[name] for name in removed if name in vars(value)}
+            kept = self._undeclared.select(value, {*removed, *undeclared})
             return tag, content | kept, not is_frozen, fields | dict.fromkeys(kept, ())
 
         return convert_record
@@ -200,11 +221,11 @@ class Codec:
         return f"${name}"
 
     def _refuse(self, kind: type, attribute: str) -> None:
-        """Names an attribute that is not encoded. Released programs have some, as caches."""
+        """Names an attribute that is not always encoded. Released programs have some, as caches."""
         why = (
-            f"the attribute {attribute}, which the dataclass {kind.__name__} does not declare. Snapshots and "
-            "other nodes do not get it, so it is lost after a restart: declare it as a field with a default "
-            "value, or as a functools.cached_property if it can be computed again"
+            f"the attribute {attribute}, which the dataclass {kind.__name__} does not declare. Arguments "
+            "and results lack it, and so do snapshots if its type is unsupported: declare it as a field with "
+            "a default value, or as a functools.cached_property if it can be computed again"
         )
         if self.is_strict:
             raise TypeError(f"has {why}")

@@ -1,8 +1,11 @@
 """Reads and replaces the state of one in-memory object.
 
-The state is the object's *attributes*, and its *extras*: its slots, and the items of a built-in base class.
-Programs of earlier releases keep anything in extras and cached properties, so a value of an unsupported type
-is omitted there, instead of failing the snapshot.
+The state is the object's *attributes*, and its *extras*: its slots, the items of a built-in base class, and
+what a subclass adds to a battery (`added_attributes.py`).
+
+Programs of earlier releases keep locks and caches in slots and items. So those are omitted if their own type
+is unsupported, or if they were unsupported after `__init__`. Otherwise an unsupported value fails the
+snapshot, as in an attribute, because the supported values beside it would be lost too.
 """
 
 from __future__ import annotations
@@ -16,7 +19,9 @@ from numbers import Number
 from typing import Any, NamedTuple
 
 from raft_py._log import warn_in_background, warn_visibly_once
-from raft_py._objects.class_traits import cached_properties
+from raft_py._objects.added_attributes import AddedAttributes
+from raft_py._objects.class_traits import cached_properties, traits_of
+from raft_py._objects.codec import Codec
 from raft_py._objects.collections_codec import guard_reads
 from raft_py._objects.machine_protocol import has_method, setting
 
@@ -41,10 +46,14 @@ class Values(NamedTuple):
 class ObjectState:
     """The state of one object."""
 
-    def __init__(self, part: Any) -> None:
+    def __init__(self, part: Any, codec: Codec) -> None:
         self._part = part
+        self._codec = codec
         self._kind: Any = type(part)
         self._has_snapshot = has_method(part, "snapshot")
+        self._is_battery = self._has_snapshot and str(self._kind.snapshot.__module__).startswith("raft_py.")
+        can_add = self._is_battery and traits_of(self._kind).own_attributes
+        self._added = AddedAttributes(part, codec) if can_add else None
         self._slots = {} if self._has_snapshot else _slots_of(self._kind)
         bases = (base for base in CONTAINERS if isinstance(part, base) and not self._has_snapshot)
         self._container: Any = next(bases, None)
@@ -56,6 +65,7 @@ class ObjectState:
         self._changed_class_data: set[str] = set()
         self._omitted: set[str] = set()
         """The extras that were last found to be of an unsupported type."""
+        self._unsupported_at_first = {name for name, it in self._extras().items() if not codec.try_encode(it)}
 
     def _attributes(self) -> dict[str, Any]:
         return {} if self._has_snapshot else getattr(self._part, "__dict__", {})
@@ -79,7 +89,7 @@ class ObjectState:
     def uncompared(self) -> list[str] | None:
         """Returns the attributes in which intact replicas may differ. Returns None if that holds for the
         whole snapshot, as it does for a program's own `list(a_set)` or `pickle`."""
-        if self._has_snapshot and not str(self._kind.snapshot.__module__).startswith("raft_py."):
+        if self._has_snapshot and not self._is_battery:
             return None
         return sorted(cached_properties(self._kind))
 
@@ -124,7 +134,7 @@ class ObjectState:
         deleted = sorted(self._initial_names - attributes.keys() - extras.keys())
         if check:
             self._omit_unsupported(attributes, attributes.keys() & cached_properties(self._kind), check)
-            self._omitted = self._omit_unsupported(extras, set(extras), check)
+            self._omit_extras(extras, check)
         return Values(attributes, extras, deleted)
 
     def _check_consists_of_attributes(self, state: object) -> None:
@@ -158,8 +168,7 @@ class ObjectState:
 
     def find_unsaved(self, check: CheckValue) -> list[str]:
         """Returns the names of the data that a replay of the log rebuilds, but a snapshot lacks."""
-        extras = self._extras()
-        self._omitted = self._omit_unsupported(extras, set(extras), check)
+        self._omit_extras(self._extras(), check)
         if not self._changed_class_data:
             self._changed_class_data = {name for name, _ in self._hash_class_data() - self._class_data}
         return sorted(f"{self._kind.__name__}.{name}" for name in self._omitted | self._changed_class_data)
@@ -180,6 +189,8 @@ class ObjectState:
         """Replaces the state with one of that version. What it lacks gets its initial value."""
         if has_method(self._part, "restore"):
             self._take_extras({**initial.extras, **stored.extras})
+            if self._added:
+                self._added.replace(stored.extras)
             self._part.restore(stored.attributes)
             return
         # An edit can turn an attribute into a slot, or the reverse.

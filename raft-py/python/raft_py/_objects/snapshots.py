@@ -2,7 +2,7 @@
 
     [head, attributes of each object…, extras by object, deleted names by object]
 
-The extras exist only if a class has some, and the deleted names only if there are some, or after the extras.
+The extras exist only if an object has some, and the deleted names if there are some, or after the extras.
 0.6.0 reads the last element as the deleted names, and ignores the extras. With shared references, that list
 is the value of `"state"` in an object that also has `"shared"` (`shared_references.py`).
 """
@@ -37,16 +37,23 @@ class Snapshots:
     def __init__(self, name: str, parts: Mapping[str, Any], codec: Codec) -> None:
         self._name = name
         self._codec = codec
-        self._states = {on: ObjectState(part) for on, part in parts.items()}
+        self._states = {on: ObjectState(part, codec) for on, part in parts.items()}
         self._has_extras = any(state.has_extras for state in self._states.values())
-        self.uncompared = [state.uncompared() for state in self._states.values()] + [[]] * self._has_extras
-        """For each element after the head, what the digest leaves out (`raft-py/src/state_digest.rs`)."""
+        self._uncompared = [state.uncompared() for state in self._states.values()] + [[]] * self._has_extras
+        self._is_compared = True
         self.is_large = False
         """Whether the state was above the budget when it was last encoded."""
         self._omits_values = False
         # At the start, only references from the state count: a restart detaches those of the program anyway.
         self.guard_defaultdicts(functools.cache(lambda: unshared_in(parts)))
         self.initial = b"".join(self.encode(b"0", with_references=True))
+
+    @property
+    def uncompared(self) -> list[list[str] | None]:
+        """For each element after the head of the latest snapshot, what the digest leaves out
+        (`raft-py/src/state_digest.rs`). A snapshot has no digest if it contains attributes that 0.12.0 omits.
+        Replicas with that release would differ from it, and programs keep caches there."""
+        return self._uncompared if self._is_compared else []
 
     def guard_defaultdicts(self, unshared: Callable[[], Container[int]] = tuple) -> None:
         """Keeps reads from inserting keys."""
@@ -101,9 +108,10 @@ class Snapshots:
     def _elements(self, values: Mapping[str, Values]) -> list[tuple[Any, str]]:
         """Returns the elements after the head, each with its name for messages."""
         elements = [(it.attributes, f"the state of {on or self._name}") for on, it in values.items()]
-        if self._has_extras:
+        has_extras = self._has_extras or any(it.extras for it in values.values())
+        if has_extras:
             elements.append(({on: it.extras for on, it in values.items()}, f"the slots of {self._name}"))
-        if self._has_extras or any(it.deleted for it in values.values()):
+        if has_extras or any(it.deleted for it in values.values()):
             elements.append(({on: it.deleted for on, it in values.items()}, "the deleted names"))
         return elements
 
@@ -117,10 +125,13 @@ class Snapshots:
 
     def _encode(self, head: bytes, with_references: bool, values: Mapping[str, Values]) -> Pieces:
         references = _native.References() if with_references else None
+        undeclared = self._codec.begin_snapshot()
         pieces = [b"[", head]
         for value, name in self._elements(values):
             pieces += b",", self._codec.encode(value, name, is_state=True, references=references)
         pieces.append(b"]")
+        has_added = any(it.extras and not self._states[on].has_extras for on, it in values.items())
+        self._is_compared = not (has_added or undeclared.has_saved)
         if not references:
             return pieces
         pairs = [references.pair(number) for number in range(len(references))]

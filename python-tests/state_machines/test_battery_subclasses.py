@@ -1,0 +1,63 @@
+"""What snapshots do with the attributes that a subclass adds to a battery."""
+
+import json
+import threading
+
+import pytest
+from raft_py import replicated
+from raft_py._objects.machine_host import MachineHost
+from raft_py.batteries import ReplPriorityQueue, ReplQueue, ReplSet
+
+BASES = [ReplQueue, ReplPriorityQueue, ReplSet]
+
+
+def tickets(base, limit=10):
+    class Tickets(base):
+        def __init__(self):
+            super().__init__()
+            self.last = 0
+            self.limit = limit
+            self.changed = threading.Condition()
+            self.listeners = []
+
+        @replicated
+        def issue(self):
+            self.last += 1
+            self.latest = [self.last]
+            (self.add if base is ReplSet else self.put)(self.last)
+
+    return MachineHost(Tickets())
+
+
+def issue(host):
+    host.protocol.decode_result(host.apply([(host.index + 1, b'{"call":"issue"}')])[0])
+
+
+@pytest.mark.parametrize("base", BASES)
+def test_changed_attributes_are_restored_and_the_others_stay_with_the_process(base):
+    first = tickets(base)
+    first.machine.listeners.append(print)
+    issue(first)
+    second = tickets(base, limit=20)
+    second.machine.listeners.append(repr)
+    second.restore(first.snapshot())
+    it = second.machine
+    assert (len(it), it.last, it.latest, it.limit, it.listeners) == (1, 1, [1], 20, [repr])
+
+
+def test_a_restore_undoes_later_changes():
+    host = tickets(ReplQueue)
+    before = host.snapshot()
+    issue(host)
+    host.restore(before)
+    assert (host.machine.last, hasattr(host.machine, "latest")) == (0, False)
+
+
+@pytest.mark.parametrize("base", BASES)
+def test_only_a_snapshot_with_such_attributes_has_another_format_and_no_digest(base):
+    host = tickets(base)
+    assert json.loads(host.snapshot()) == json.loads(MachineHost(base()).snapshot())
+    assert host.uncompared == [[]]
+    issue(host)
+    host.snapshot()
+    assert host.uncompared == []
