@@ -199,7 +199,9 @@ class RaftNode(Store):
     def start(self, *, timeout: float | None = None) -> Self:
         """Starts the node and returns it. Does not wait for a leader, but the first calls do. A node that is
         the only voter waits until its objects have replayed the log and migrated. It warns if the replay
-        fails, or if either times out. With `workers=True`, the first call waits instead.
+        fails, or if either times out. Any other node waits only until its objects have applied its own disk.
+        If an object has nothing of that yet, or has failed, reading it waits or raises. With `workers=True`,
+        the first call waits instead.
 
         Does nothing if the node runs. A node that was stopped, has failed or has a failed object starts again
         with the same data directory.
@@ -213,7 +215,7 @@ class RaftNode(Store):
                 for the replay.
 
         Raises:
-            ConfigError: the `tables` of a `Database` have changed since the data directory was created, or
+            ConfigError: the `tables` of a `Database` have changed before the node's first snapshot, or
                 it was migrated to a later `version`.
             ListenError: the port is in use, or the address does not belong to this machine.
             DataDirectoryError, DamagedError: the log cannot be used.
