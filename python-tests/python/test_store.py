@@ -306,3 +306,13 @@ def test_endpoints_may_come_from_the_environment(
     client_of_loop = AsyncRaftClient()
     assert client_of_loop.endpoints == endpoints
     asyncio.run(client_of_loop.close())
+
+
+@pytest.mark.parametrize("content", ["no base64!", "QQ=", "QR==", "QQ==\n", "é", 1, None])
+def test_an_object_with_the_field_base64_is_listed_as_it_was_stored(node: RaftNode, content: object) -> None:
+    values = [{"$base64": content}, b"", b"A", b"AB", b"\xffBC", b"ABCD"]
+    with node.watch("json/") as watch:
+        for number, value in enumerate(values):
+            node.set(f"json/{number}", value)
+        assert [watch.next(TIMEOUT).value for _ in values] == values
+    assert [item.value for item in node.items("json/")] == values

@@ -339,9 +339,18 @@ def _count(response: Any) -> int:
 
 
 def _value(found: Any) -> Any:
-    if isinstance(found, dict) and found.keys() == {"$base64"}:
-        return b64decode(found["$base64"])
-    return found
+    """Decodes bytes. A node writes them as canonical Base64, so anything else is a program's own object."""
+    if not isinstance(found, dict) or found.keys() != {"$base64"}:
+        return found
+    text = found["$base64"]
+    try:
+        data = b64decode(text)
+    except (TypeError, ValueError):
+        return found
+    # The decoder skips other characters, and ignores spare bits. This finds both without encoding all again.
+    last_group = b64encode(data[-(len(data) % 3 or 3) :]).decode()
+    is_canonical = len(text) == (len(data) + 2) // 3 * 4 and text.endswith(last_group)
+    return data if is_canonical else found
 
 
 def key_value(found: dict[str, Any]) -> KeyValue:
