@@ -162,3 +162,42 @@ def test_a_watch_continues_after_a_value_that_does_not_match(node: RaftNode) -> 
             next(watch)
         written, deleted = next(watch), next(watch)
         assert (written.value, deleted.value, deleted.previous.value) == (Point(1), None, Point(1))
+
+
+@dataclass
+class Price:
+    amount: int
+
+    def __post_init__(self) -> None:
+        self.amount *= 100
+
+
+@dataclass
+class Trail:
+    steps: list[str]
+
+    def __post_init__(self) -> None:
+        self.steps.append("created")
+
+
+@dataclass
+class Normalized:
+    email: str
+    tags: list[int]
+
+    def __post_init__(self) -> None:
+        self.email = self.email.lower()
+        self.tags.sort()
+
+
+@pytest.mark.parametrize(("value", "name"), [(Price(3), "amount"), (Trail([]), "steps")])
+def test_a_dataclass_that_changes_at_each_read_is_refused(node: RaftNode, value: Any, name: str) -> None:
+    node["it"] = value
+    assert node["it"] == vars(value)
+    with pytest.raises(ValueError, match=f"__post_init__ changes {name} at each call"):
+        node.get("it", model=type(value))
+
+
+def test_a_dataclass_can_normalize_its_fields(node: RaftNode) -> None:
+    node["it"] = {"email": "Ann@example.com", "tags": [2, 1]}
+    assert vars(node.get("it", model=Normalized)) == {"email": "ann@example.com", "tags": [1, 2]}

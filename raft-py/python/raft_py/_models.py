@@ -237,6 +237,34 @@ def _convert_dataclass(kind: Any, value: dict[str, Any]) -> Any:
     parts = {name: _convert(hints.get(name, Any), part) for name, part in value.items() if name in known}
     if value and hints and not parts:
         raise TypeError(f"expected the fields {list(hints)}, found {list(value)!r:.64}")
+    if not hasattr(kind, "__post_init__"):
+        return _build_dataclass(kind, parts)
+    result = _build_dataclass(kind, _with_own_containers(parts))
+    _require_stable(result, parts)
+    return result
+
+
+def _with_own_containers(parts: dict[str, Any]) -> dict[str, Any]:
+    """Copies the lists and dictionaries, which `__post_init__` can change in place."""
+    return {name: it.copy() if type(it) in (list, dict) else it for name, it in parts.items()}
+
+
+def _require_stable(value: Any, parts: dict[str, Any]) -> None:
+    """Refuses a field that `__post_init__` changes at each call, so that no read returns what was written."""
+    fields = {it.name: getattr(value, it.name) for it in dataclasses.fields(value) if it.name in parts}
+    # A conversion to another type cannot have happened before the write.
+    changed = {name: it for name, it in fields.items() if type(it) is type(parts[name]) and it != parts[name]}
+    if not changed:
+        return
+    again = _build_dataclass(type(value), _with_own_containers(parts | changed))
+    if unstable := [name for name, it in changed.items() if getattr(again, name) != it]:
+        raise ValueError(
+            f"__post_init__ changes {unstable[0]} at each call: move that to a classmethod, or declare the "
+            "field with init=False"
+        )
+
+
+def _build_dataclass(kind: Any, parts: dict[str, Any]) -> Any:
     computed = {field.name for field in dataclasses.fields(kind) if not field.init}
     result = kind(**{name: part for name, part in parts.items() if name not in computed})
     for name in computed & parts.keys():
