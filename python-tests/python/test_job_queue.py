@@ -370,3 +370,13 @@ def test_a_dropped_job_is_reported(node: RaftNode) -> None:
     with pytest.warns(RuntimeWarning, match="neither acknowledged nor released") as seen:
         assert (queue.claim().ack(), queue.claim().value) == (True, 2)
     assert [it.category for it in seen].count(RuntimeWarning) == 1
+
+
+@pytest.mark.parametrize("name", ["mail/errors", "mail/failed"])
+def test_the_failed_jobs_of_a_queue_exclude_those_of_a_nested_one(node: RaftNode, name: str) -> None:
+    mail, nested = Queue(node, "mail"), Queue(node, name)
+    nested.put("job")
+    node["mail/errors/count"] = 3
+    before = node.keys()
+    assert (mail.failed(), mail.retry_failed()) == ([], 0)
+    assert node.keys() == before
