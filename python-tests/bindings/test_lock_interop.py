@@ -342,9 +342,10 @@ def test_an_async_election_cancels_its_work_when_its_key_is_deleted(caplog):
 def test_a_block_that_lost_its_lock_warns_without_logging_configured():
     done = run("""
         from raft_harness.python_binding import solo
+        from contextlib import suppress
         from raft_py import Lock
         with solo() as node:
-            with Lock(node, "released"), Lock(node, "job"):
+            with Lock(node, "released"), suppress(LeaseNotFoundError), Lock(node, "job"):
                 node.delete(prefix="job/")
             with Lock(node, "closed"):
                 node.stop()

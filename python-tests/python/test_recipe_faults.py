@@ -135,7 +135,7 @@ def test_a_party_that_is_counted_while_its_time_runs_out_continues(node: RaftNod
 @pytest.mark.parametrize("deleted", ["all", "the next"])
 def test_a_waiter_whose_key_is_deleted_queues_again(node: RaftNode, deleted: str) -> None:
     """Without a key, it would hold the lock at the same time as the next contender."""
-    holder = Lock(node, "lock", TTL)
+    holder = Lock(node, "lock", TTL, on_lost=lambda: None)
     waiter = Lock(node, "lock", TTL)
     with holder, ThreadPoolExecutor() as pool:
         (first,) = node.keys()

@@ -63,6 +63,11 @@ class LockLossWarning:
         self._pending = [what]
         self._is_handled = is_handled
 
+    @property
+    def is_emitted(self) -> bool:
+        """Whether a thread has noticed the loss."""
+        return not self._pending
+
     def emit(self) -> None:
         """Logs the warning. Without `on_lost` and without a log handler, it goes to stderr."""
         try:

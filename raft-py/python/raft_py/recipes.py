@@ -66,7 +66,8 @@ class Lock(_BlockingTurn):
     True
 
     A paused process does not know at once that it has lost the lock. Fence its writes: with `guard` in the
-    store, and with `token` elsewhere. A lost lock logs a warning and calls `on_lost`.
+    store, and with `token` elsewhere. A lost lock logs a warning and calls `on_lost`. If the program has
+    provided for a loss in none of these ways, `release` raises.
 
     Threads can share the object, and then wait for each other. It is not reentrant.
     """
@@ -94,8 +95,14 @@ class Lock(_BlockingTurn):
 
     def release(self) -> None:
         """Releases the lock. If the cluster is unreachable, the lock expires with its lease. If
-        another thread still waits in `acquire`, interrupts it. Otherwise does nothing."""
-        self._release()
+        another thread still waits in `acquire`, interrupts it. Otherwise does nothing.
+
+        Raises:
+            LeaseNotFoundError: the lock was lost. This is not raised if the lock has `on_lost`, if the
+                program has read `guard`, `token` or a false `is_held`, or while it handles an exception.
+        """
+        with self._reporting_loss():
+            self._release()
 
     @property
     def is_held(self) -> bool:
@@ -125,7 +132,8 @@ class AsyncLock(_AsyncTurn):
 
     async def release(self) -> None:
         """As `Lock.release`. If the call is cancelled, the lock is still released."""
-        await self._release()
+        with self._reporting_loss():
+            await self._release()
 
     @property
     def is_held(self) -> bool:
@@ -209,7 +217,8 @@ class Semaphore(_Semaphore[Lock]):
         return is_acquired
 
     def release(self) -> None:
-        """Releases the caller's latest permit, or else the object's oldest. Without one, does nothing."""
+        """Releases the caller's latest permit, or else the object's oldest. Without one, does nothing. If
+        the permit was lost, raises as `Lock.release` does."""
         if permit := self._take_permit():
             permit.release()
 

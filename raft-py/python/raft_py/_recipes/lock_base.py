@@ -86,12 +86,21 @@ class _Waiter:
         self.is_in_block = False
         # Whether `is_held` or `is_leader` has told the program that the lock is lost.
         self.is_loss_known = False
+        # Whether the program has taken `guard` or `token`, with which it protects its writes itself.
+        self.is_fenced = False
         # Whether another `with` block has begun to wait for the object since this attempt began.
         self.has_contender = False
 
     def is_holder(self) -> bool:
         """Whether the lock is certainly held at this moment."""
         return self.token != 0 and self.lease is not None and not self.lease.is_lost
+
+    def was_lost(self) -> bool:
+        """Whether the lock was acquired, and then lost. Releasing it or closing its client is no loss."""
+        if not self.token or self.lease is None or self.lease.loss is None:
+            return False
+        # A former holder has no owner. Its successor may have noticed the loss before the warning's thread.
+        return self.lease.loss.is_emitted or self.owner is None
 
 
 class _AtomicSlot:
@@ -181,7 +190,23 @@ class _Turn(OfProcess):
                 f"the {type(self).__name__} {self._name} is not held, so it has no token or guard: call "
                 f"{'acquire' if self._is_shareable else 'campaign'}() first"
             )
+        waiter.is_fenced = True
         return waiter
+
+    @contextlib.contextmanager
+    def _reporting_loss(self) -> Iterator[None]:
+        """Surrounds a release. Raises if the lock was lost, and the program has not provided for that. The
+        error never replaces another one, such as a cancellation."""
+        waiter = self._callers_waiter()
+        is_unwinding = sys.exc_info()[1] is not None
+        yield
+        if waiter is None or is_unwinding or not waiter.was_lost():
+            return
+        if self._on_lost is None and not waiter.is_loss_known and not waiter.is_fenced:
+            raise LeaseNotFoundError(
+                f"the {self._kind} {self._name} was lost before it was released, so another process may have "
+                "held it. To accept that, pass on_lost="
+            )
 
     def _is_holder(self) -> bool:
         waiter = self._callers_waiter()
