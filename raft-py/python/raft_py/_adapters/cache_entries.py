@@ -28,7 +28,8 @@ DEADLINE_BYTES = 8
 _NEVER = b"\xff" * DEADLINE_BYTES
 LOCK_DEADLINE = _NEVER[:-1] + b"\xfe"
 """Marks a lock, which is never evicted. Only its TTL ends it, so the hosts' clocks do not matter."""
-_HASH_AND_NAME = re.compile(r"[0-9a-f]{4}/([^#]*)")
+# Begins the keys of Django's `cache` session engine and its subclasses. `cached_db` has another copy.
+_SESSION = re.compile(r"django\.contrib\.sessions\.cache(?!d_db)")
 # Hosts may run different versions of Python. Every supported one reads this protocol.
 _PICKLE_PROTOCOL = 5
 # What a key and its lease take in a node's memory, roughly, beyond the key and the value.
@@ -103,7 +104,10 @@ class _CallWhenLoaded(NamedTuple):
 
 def key_of(prefix: str, name: str) -> str:
     """Returns the key of an entry."""
-    escaped = escape(name)
+    return _key_of_escaped(prefix, escape(name))
+
+
+def _key_of_escaped(prefix: str, escaped: str) -> str:
     return f"{prefix}{zlib.crc32(escaped.encode()) % HASHES:04x}/{escaped}"
 
 
@@ -114,8 +118,14 @@ def hash_of(prefix: str, key: str) -> int:
 
 def escaped_name_of(prefix: str, key: str) -> str | None:
     """Returns the escaped name in an entry's first key, or None for any other key."""
-    found = _HASH_AND_NAME.fullmatch(key, len(prefix))
-    return found[1] if found else None
+    escaped = key[len(prefix) :].partition("/")[2]
+    is_own = escaped.isascii() and "#" not in escaped and key == _key_of_escaped(prefix, escaped)
+    return escaped if is_own else None
+
+
+def is_session(key: str) -> bool:
+    """Whether an entry is the only copy of a session."""
+    return _SESSION.search(key) is not None
 
 
 def range_of(prefix: str, first: int, last: int) -> tuple[str, str]:
