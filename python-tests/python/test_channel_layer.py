@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import itertools
 import random
 from pathlib import Path
@@ -10,7 +11,7 @@ from typing import Any
 from unittest import mock
 
 import pytest
-from raft_harness import TIMEOUT, MakeCluster, Node
+from raft_harness import TIMEOUT, MakeCluster, Node, eventually
 from raft_harness.python_binding import solo
 from raft_py import ConfigError, RaftClient, RaftNode, channels
 from raft_py._adapters import pubsub
@@ -277,3 +278,69 @@ def test_delivery_continues_after_a_compaction(may_watch: asyncio.Event, caplog:
 def test_the_options_of_redis_are_refused() -> None:
     with pytest.raises(ConfigError, match="has no option hosts"):
         RaftChannelLayer(hosts=["raft://state.node"])
+
+
+def test_a_job_waits_for_a_worker_and_reaches_only_one(node: RaftNode) -> None:
+    sender, *workers = (RaftChannelLayer(node, expiry=3600) for _ in range(3))
+
+    async def work(layer: RaftChannelLayer, received: asyncio.Queue[int]) -> None:
+        while True:
+            received.put_nowait(await layer.receive("invoices"))
+
+    async def main() -> None:
+        received: asyncio.Queue[int] = asyncio.Queue()
+        await sender.send("invoices", 0)
+        tasks = [asyncio.create_task(work(layer, received)) for layer in workers]
+        for number in range(1, 10):
+            await sender.send("invoices", number)
+        assert sorted([await asyncio.wait_for(received.get(), TIMEOUT) for _ in range(10)]) == list(range(10))
+        for task in tasks:
+            task.cancel()
+        await asyncio.wait(tasks)
+        assert received.empty()
+
+    asyncio.run(main())
+    assert node.keys("channels/queues/invoices/items/") == []
+
+
+@pytest.mark.full
+def test_a_job_expires_and_a_flush_removes_it(node: RaftNode) -> None:
+    asyncio.run(RaftChannelLayer(node, expiry=1).send("jobs", "old"))
+    eventually(lambda: node.keys() == [], "it has expired")
+    layer = RaftChannelLayer(node, expiry=3600)
+    asyncio.run(layer.send("jobs", "new"))
+    assert len(node.keys()) == 1
+    asyncio.run(layer.flush())
+    assert node.keys() == []
+
+
+@pytest.mark.full
+def test_a_receive_that_times_out_loses_no_job(node: RaftNode) -> None:
+    layer = RaftChannelLayer(node, expiry=3600)
+
+    async def main() -> None:
+        for number in range(40):
+            await layer.send("jobs", number)
+        found = []
+        for attempt in range(40):
+            with contextlib.suppress(TimeoutError):
+                found.append(await asyncio.wait_for(layer.receive("jobs"), attempt / 2000))
+        found += await receive(layer, "jobs", 40 - len(found))
+        assert sorted(found) == list(range(40))
+
+    asyncio.run(main())
+
+
+@pytest.mark.full
+def test_a_work_queue_also_gets_group_messages_and_those_of_a_layer_without_expiry(node: RaftNode) -> None:
+    worker, plain = RaftChannelLayer(node, expiry=3600), RaftChannelLayer(node)
+
+    async def main() -> None:
+        await worker.send("jobs", "queued")
+        assert await receive(worker, "jobs") == ["queued"]
+        await worker.group_add("all", "jobs")
+        await plain.group_send("all", "to all")
+        await plain.send("jobs", "published")
+        assert await receive(worker, "jobs", 2) == ["to all", "published"]
+
+    asyncio.run(main())

@@ -247,7 +247,15 @@ def test_layers_share_messages_only_if_they_did_in_redis() -> None:
     layers = {"default": LAYER, "same": LAYER, "other": {**LAYER, "CONFIG": {"prefix": "other"}}}
     configs = [layer["CONFIG"] for layer in replaced(CHANNEL_LAYERS=layers)["CHANNEL_LAYERS"].values()]
     names = ["default", "default", "other"]
-    assert configs == [{"location": URL, "prefix": f"shop/channels/{name}/"} for name in names]
+    assert configs == [{"location": URL, "prefix": f"shop/channels/{name}/", "expiry": 60} for name in names]
+
+
+@pytest.mark.parametrize(
+    ("backend", "expiry"), [("core.RedisChannelLayer", 5), ("pubsub.RedisPubSubChannelLayer", None)]
+)
+def test_only_a_layer_with_work_queues_gets_an_expiry(backend: str, expiry: int | None) -> None:
+    layers = {"default": {"BACKEND": f"channels_redis.{backend}", "CONFIG": {"expiry": 5}}}
+    assert replaced(CHANNEL_LAYERS=layers)["CHANNEL_LAYERS"]["default"]["CONFIG"].get("expiry") == expiry
 
 
 @pytest.mark.parametrize(("own", "default"), [({"IGNORE_EXCEPTIONS": True}, False), ({}, True)])

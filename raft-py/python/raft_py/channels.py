@@ -1,4 +1,5 @@
 """A channel layer for Django Channels, which delivers like channels_redis's `RedisPubSubChannelLayer`.
+With the option `expiry`, its named channels are work queues, as in `RedisChannelLayer`.
 
     CONFIG = {"location": "raft://state.node"}
     CHANNEL_LAYERS = {"default": {"BACKEND": "raft_py.channels.RaftChannelLayer", "CONFIG": CONFIG}}
@@ -12,8 +13,10 @@ import asyncio
 import os
 import pickle
 import re
+import time
 from functools import cached_property
-from typing import Any
+from typing import Any, cast
+from urllib.parse import quote
 
 from raft_py._adapters.cache_entries import pickled
 from raft_py._adapters.connection import Connection, checked_prefix
@@ -21,29 +24,45 @@ from raft_py._adapters.pubsub import LOG, Subscriber, membership_message, topic_
 from raft_py._coroutines import Mode
 from raft_py._errors import ConfigError, RaftError
 from raft_py._kv import requests
+from raft_py._kv.async_store import AsyncStore
 from raft_py._log import warn_visibly
 from raft_py._platform import now
+from raft_py._recipes.queue import AsyncQueue
+from raft_py._recipes.queue_requests import ITEMS
 
 __all__ = ["RaftChannelLayer"]
 
 # Seconds for which a consumer that leaves a group waits for the cluster.
 _DISCARD_TIMEOUT = 1.0
+# Seconds between attempts to take a job in an outage.
+_RETRY_DELAY = 0.5
 # The random end of each name that `new_channel` returns.
 _GENERATED_SUFFIX = re.compile(r"[0-9a-f]{32}$")
 
 
 class RaftChannelLayer:
-    """The layer. `location` is a `raft://` URL, a node or a client, and `prefix` begins the layer's key."""
+    """The layer. `location` is a `raft://` URL, a node or a client, and `prefix` begins the layer's keys.
+    With `expiry`, a message to a named channel waits for so many seconds, and only one receiver gets it."""
 
     extensions = ("groups", "flush")
 
-    def __init__(self, location: object = "", *, prefix: str = "channels/", **others: object) -> None:
+    def __init__(
+        self,
+        location: object = "",
+        *,
+        prefix: str = "channels/",
+        expiry: float | None = None,
+        **others: object,
+    ) -> None:
         if others:
             raise ConfigError(
-                f"RaftChannelLayer has no option {', '.join(others)}: its options are location and prefix"
+                f"RaftChannelLayer has no option {', '.join(others)}: its options are location, prefix and "
+                "expiry"
             )
+        self._expiry = None if expiry is None else requests.checked_seconds("expiry", expiry)
         self._location = location
         self._key = checked_prefix(prefix) + "message"
+        self._queues = f"{prefix}queues/"
         self._subscribers: dict[asyncio.AbstractEventLoop, Subscriber] = {}
         self._outage_until = 0.0
         """Until this time, `group_discard` assumes that the cluster is still unavailable."""
@@ -96,14 +115,45 @@ class RaftChannelLayer:
         return channel
 
     async def send(self, channel: str, message: Any) -> None:
-        """Sends a message to each event loop that has the channel."""
-        await self._publish(topic_of("channel", channel) + pickled(message))
+        """Sends a message to a work queue, or else to each event loop that has the channel."""
+        if queue := self._queue_of(channel):
+            # As in channels_redis, the senders' clocks order the jobs. A counter's key would never expire.
+            key = f"{queue}{ITEMS}{time.time_ns():020}-{os.urandom(6).hex()}"
+            await self._store.send(requests.set_(key, pickled(message), ttl=self._expiry))
+        else:
+            await self._publish(topic_of("channel", channel) + pickled(message))
+
+    def _queue_of(self, channel: str) -> str | None:
+        """Returns the name of the channel's work queue, if it has one."""
+        if self._expiry is None or _GENERATED_SUFFIX.search(str(channel)):
+            return None
+        return self._queues + quote(str(channel), safe="")
 
     async def receive(self, channel: str) -> Any:
         """Waits for the next message. The first call for a name creates its channel."""
         if (subscriber := self._subscriber_of(channel)) is None:
             subscriber = await self._open(channel)
-        return pickle.loads(await subscriber.receive(channel))
+        if (queue := self._queue_of(channel)) is None:
+            return pickle.loads(await subscriber.receive(channel))
+        # The channel also gets the messages of its groups, and those that 0.12.0 sends to it.
+        taking = asyncio.ensure_future(self._take_jobs(queue, subscriber.channels[channel].messages))
+        try:
+            return pickle.loads(await subscriber.receive(channel))
+        finally:
+            taking.cancel()  # This puts back a job that it is taking.
+
+    async def _take_jobs(self, queue: str, messages: asyncio.Queue[bytes]) -> None:
+        """Moves jobs to a channel. It continues after one, which another receiver in this loop may get."""
+        jobs = AsyncQueue(cast(AsyncStore, self._store), queue)
+        has_warned = False
+        while True:
+            try:
+                messages.put_nowait(await jobs.get())
+            except RaftError as error:  # noqa: PERF203
+                if not has_warned:
+                    warn_visibly(LOG, f"the channel layer cannot take a job, and retries: {error}")
+                has_warned = True
+                await asyncio.sleep(_RETRY_DELAY)
 
     async def group_add(self, group: str, channel: str) -> None:
         """Adds an existing channel of any process to a group."""
@@ -155,7 +205,9 @@ class RaftChannelLayer:
         await self._publish(topic_of("group", group) + pickled(message))
 
     async def flush(self) -> None:
-        """Removes the channels and groups of this event loop."""
+        """Removes the waiting jobs, and the channels and groups of this event loop."""
+        if self._expiry is not None:
+            await self._store.delete_all(self._queues)
         if subscriber := self._subscribers.pop(asyncio.get_running_loop(), None):
             subscriber.task.cancel()
             await asyncio.wait([subscriber.task])
