@@ -258,6 +258,13 @@ def test_only_a_layer_with_work_queues_gets_an_expiry(backend: str, expiry: int 
     assert replaced(CHANNEL_LAYERS=layers)["CHANNEL_LAYERS"]["default"]["CONFIG"].get("expiry") == expiry
 
 
+def test_an_encrypted_layer_is_refused() -> None:
+    layer = {**LAYER, "CONFIG": {"symmetric_encryption_keys": [PASSWORD]}}
+    with pytest.raises(ConfigError, match="the channel layer chat has symmetric_encryption_keys") as caught:
+        replaced(CHANNEL_LAYERS={"chat": layer})
+    assert PASSWORD not in str(caught.value)
+
+
 @pytest.mark.parametrize(("own", "default"), [({"IGNORE_EXCEPTIONS": True}, False), ({}, True)])
 def test_a_cache_keeps_its_other_settings_and_its_sessions_are_never_evicted(
     own: dict[str, bool], default: bool
