@@ -128,6 +128,23 @@ def test_a_prefix_in_the_options_overrides_the_url(node: RaftNode) -> None:
     assert prefixes_used_by(app, node) == {"own/"}
 
 
+def test_an_option_that_overrides_the_prefixes_of_two_sites_serves_only_the_first(node: RaftNode) -> None:
+    def send_task(prefix: str) -> None:
+        with site(f"raft://{node.address}", prefix, global_keyprefix="own/") as app:
+            app.send_task("task")
+
+    send_task("production/")
+    with pytest.raises(
+        ConfigError, match="overrides 'staging/celery/' in this URL, and 'production/celery/'"
+    ):
+        send_task("staging/")
+    send_task("production/")
+    with Celery(broker=f"raft://{node.address}?global_keyprefix=own/", set_as_current=False) as sharing:
+        assert sharing.control.purge() == 2
+    node.delete("own/owner")
+    send_task("staging/")
+
+
 def test_the_variables_can_keep_the_keys_of_earlier_releases(
     node: RaftNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 import re
 from collections.abc import Awaitable, Callable, Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from functools import partial
 from typing import Any, TypeVar, cast
 from urllib.parse import quote, unquote
@@ -18,7 +18,7 @@ from raft_py._adapters.connection import Connection, EndpointError, checked_pref
 from raft_py._coroutines import Mode, run_blocking
 from raft_py._errors import ConfigError, TooLargeError
 from raft_py._kv.recipe_io import Deadline, YieldingIo
-from raft_py._kv.requests import Request
+from raft_py._kv.requests import Key, Request, transact
 from raft_py._kv.store import Store, blocking_view
 from raft_py._kv.watch import Watch
 from raft_py._recipes.recipe_algorithms import list_keys, retry_during_outage
@@ -34,6 +34,7 @@ class Namespace:
     def __init__(self, url: str, options: Mapping[str, Any]) -> None:
         url, prefix_in_url = _split_prefix(url)
         self._prefix = checked_prefix(options.get("global_keyprefix") or prefix_in_url or "celery/")
+        self._overridden_prefix = None if prefix_in_url == self._prefix else prefix_in_url
         location = location_in(url)
         warn_of_token_as_user(url)
         try:
@@ -43,6 +44,25 @@ class Namespace:
                 self.connection = Connection(location, Mode.BLOCKING)
         self.store = cast(Store, blocking_view(self.connection))
         self.io = YieldingIo(self.store)
+
+    def check_owner(self) -> None:
+        """Raises ConfigError if the option overrides the prefixes of two applications, which would then take
+        each other's tasks. The first one stores its own."""
+        if (own := self._overridden_prefix) is None:
+            return
+        owner = Key(self.key("owner"))
+        (found,) = self.send(transact([], [owner.get()], [])).results
+        if found is None:
+            with suppress(TooLargeError):  # A worker must be able to start in a full store.
+                claim = self.send(transact([owner.absent], [owner.set(own)], [owner.get()]))
+                found = None if claim else claim.results[0]
+        if found is not None and found.value != own:
+            raise ConfigError(
+                f"the transport option global_keyprefix={self._prefix!r} overrides {own!r} in this URL, and "
+                f"{found.value!r} in another, so both would share their tasks. Give each its own option. To "
+                "share them, put the option's value in this URL. If the other application is gone, delete "
+                f"the key {found.key!r}"
+            )
 
     def key(self, *parts: str) -> str:
         """Joins names, which may contain slashes, to a key."""
