@@ -252,8 +252,12 @@ def test_text_can_be_read_as_bytes(open_store: Open, tmp_path: Path) -> None:
     store.host.save("mark")
     store.host.copy(tmp_path)
     assert store.reopen() == "mark"
-    with pytest.warns(RuntimeWarning, match="set it in `configure`"):
-        store.db.row_factory = sqlite3.Row
+
+
+@pytest.mark.parametrize("name", ["row_factory", "text_factory"])
+def test_a_factory_cannot_be_assigned_to_db(open_store: Open, name: str) -> None:
+    with pytest.raises(AttributeError, match=rf"set connection\.{name} in the method configure"):
+        setattr(open_store().db, name, sqlite3.Row)
 
 
 def test_a_snapshot_ends_the_reads_of_the_old_file(open_store: Open, monkeypatch: pytest.MonkeyPatch) -> None:

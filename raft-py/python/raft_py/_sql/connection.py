@@ -6,7 +6,6 @@ import functools
 import sqlite3
 import sys
 import threading
-import warnings
 import weakref
 from collections import deque
 from collections.abc import Callable, Iterable
@@ -233,7 +232,10 @@ class Connection:
 
     def __setattr__(self, name: str, value: Any) -> None:
         if name in ("row_factory", "text_factory"):
-            warnings.warn(f"db.{name} has no effect: set it in `configure`", RuntimeWarning, stacklevel=2)
+            raise AttributeError(
+                f"db.{name} cannot be assigned, because db uses several connections: set connection.{name} "
+                "in the method configure(self, connection)"
+            )
         super().__setattr__(name, value)
 
     @functools.cached_property
