@@ -25,7 +25,7 @@ from raft_harness import TIMEOUT, eventually
 from raft_harness.celery_site import celery
 from raft_harness.python_binding import run, solo
 from raft_harness.tiers import full
-from raft_py import BadRequestError, RaftClient, RaftNode, TooLargeError
+from raft_py import BadRequestError, ConfigError, RaftClient, RaftNode, TooLargeError
 from raft_py._adapters.celery import delays, routing
 from raft_py._kv import watch
 
@@ -262,7 +262,7 @@ def test_a_token_for_the_prefix_suffices_and_is_not_shown(tmp_path: Path) -> Non
     with solo(token_file=tmp_path / "token") as node:
         with RaftClient([node.address], token=root, timeout=TIMEOUT) as client:
             token = client.add_token("app", "write", ["app/"])
-        url, options = f"raft://http://{token}@{node.address}", {"global_keyprefix": "app/"}
+        url, options = f"raft://http://:{token}@{node.address}", {"global_keyprefix": "app/"}
         settings = {"broker_transport_options": options, "result_backend_transport_options": options}
         with Celery(broker=url, backend=url, set_as_current=False, **settings) as app:
             assert isinstance(app.backend, raft_py.celery.RaftBackend)
@@ -273,12 +273,9 @@ def test_a_token_for_the_prefix_suffices_and_is_not_shown(tmp_path: Path) -> Non
             assert app.control.purge() == 1
 
 
-@pytest.mark.parametrize(
-    ("form", "warnings"),
-    [(":{0}", 0), full("{0}", 1), full("http://:{0},http://:{0}", 0), full("{0};raft://{0}", 1)],
-)
+@pytest.mark.parametrize("form", [":{0}", full("http://:{0},http://:{0}"), full(":{0};raft://:{0}")])
 def test_reports_do_not_show_the_token_of_a_url(
-    tmp_path: Path, caplog: pytest.LogCaptureFixture, form: str, warnings: int
+    tmp_path: Path, caplog: pytest.LogCaptureFixture, form: str
 ) -> None:
     (tmp_path / "token").write_text(token := "r" * 32)
     with solo(token_file=tmp_path / "token") as node:
@@ -289,7 +286,16 @@ def test_reports_do_not_show_the_token_of_a_url(
             assert clone.default_channel.client.llen("celery") == 1
             stats = ConnectionStep.info(None, SimpleNamespace(connection=clone))
             assert token not in f"{stats} {app.bugreport()} {app.conf.table()} {clone} {caplog.text}"
-    assert caplog.text.count("set RAFT_TOKEN") == warnings
+
+
+@pytest.mark.parametrize("form", ["{0}", full("{0};raft://{0}")])
+def test_a_token_as_the_user_name_is_refused(node: RaftNode, form: str) -> None:
+    url = "raft://" + form.format(f"secret@{node.address}")
+    with Celery(broker=url, backend=url, set_as_current=False) as app:
+        for use in (app.connection().connect, lambda: app.backend.get_state("id")):
+            with pytest.raises(ConfigError, match="set RAFT_TOKEN instead") as caught:
+                use()
+            assert "secret" not in str(caught.value)
 
 
 def test_a_rejected_message_goes_to_the_end_of_its_queue(node: RaftNode) -> None:

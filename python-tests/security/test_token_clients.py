@@ -14,7 +14,14 @@ from raft_harness.c_toolchain import prefix
 from raft_harness.cli import CommandResult, raft_server
 from raft_harness.libraft import STATUS, Library
 from raft_harness.proxy import ResponseLossProxy
-from raft_py import AsyncRaftClient, ConflictError, ForbiddenError, RaftClient, UnauthorizedError
+from raft_py import (
+    AsyncRaftClient,
+    BadRequestError,
+    ConflictError,
+    ForbiddenError,
+    RaftClient,
+    UnauthorizedError,
+)
 
 ROOT = "the-token-of-all-nodes"
 
@@ -111,8 +118,11 @@ def test_python(guarded: Cluster, admin: RaftClient, monkeypatch: pytest.MonkeyP
     assert (known["name"], known["role"], known["prefixes"]) == ("reader", "read", ["app/"])
     monkeypatch.setenv("RAFT_TOKEN", token)
     in_endpoint = [f"http://{token}@{endpoints[0]}", *endpoints[1:]]
+    with pytest.raises(BadRequestError, match="has a token as its user name"):
+        RaftClient([f"raft://{token}@{endpoints[0]}"])
     for client in (
         RaftClient(endpoints, timeout=TIMEOUT),
+        RaftClient([f"raft://:{token}@{endpoints[0]}"], timeout=TIMEOUT),
         RaftClient(in_endpoint, timeout=TIMEOUT),
         RaftClient(endpoints, token=f"{token}\n", timeout=TIMEOUT),
     ):

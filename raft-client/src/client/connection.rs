@@ -162,21 +162,24 @@ struct EndpointParts<'a> {
     /// The userinfo before `@`. It must not be shown.
     secret: Option<&'a str>,
     address: &'a str,
+    /// Whether it begins with `raft://`, as the URLs in a framework's settings do.
+    is_raft_url: bool,
 }
 
 impl EndpointParts<'_> {
     fn of(text: &str) -> EndpointParts<'_> {
         let text = text.trim();
+        let is_raft_url = text.starts_with("raft://");
+        let text = text.strip_prefix("raft://").unwrap_or(text);
         let (scheme, rest) = match text.split_once("://") {
             Some((scheme @ ("http" | "https"), rest)) => (Some(scheme), rest),
-            Some(("raft", rest)) => (None, rest),
             _ => (None, text),
         };
         let (secret, address) = match rest.rsplit_once('@') {
             Some((secret, address)) => (Some(secret), address),
             None => (None, rest),
         };
-        EndpointParts { scheme, secret, address: address.trim_end_matches('/') }
+        EndpointParts { scheme, secret, address: address.trim_end_matches('/'), is_raft_url }
     }
 }
 
@@ -201,11 +204,17 @@ fn token_in_url(secret: &str, address: &str) -> Result<Token, String> {
 
 impl Endpoint {
     /// Parses `HOST:PORT`. With a leading `http://`, the endpoint is used without TLS, and with `https://`
-    /// never without it. `raft://`, as in the adapters' URLs, has no effect. A token may stand before the
-    /// host: `https://TOKEN@HOST:PORT`.
+    /// never without it. A token may stand before the host: `https://TOKEN@HOST:PORT`. After `raft://`, as in
+    /// the adapters' URLs, it must be the password, because frameworks print a URL's user name.
     pub(super) fn parse(text: &str, connector: &Connector) -> Result<Endpoint, ClientError> {
         let invalid = |error: String| ClientError::InvalidInput(format!("bad endpoint: {error}"));
-        let EndpointParts { scheme, secret, address } = EndpointParts::of(text);
+        let EndpointParts { scheme, secret, address, is_raft_url } = EndpointParts::of(text);
+        if is_raft_url && secret.is_some_and(|secret| !secret.is_empty() && !secret.contains(':')) {
+            return Err(invalid(format!(
+                "the raft:// URL of {address} has a token as its user name, which other tools print: set \
+                 RAFT_TOKEN instead, or put a colon before the token, as in raft://:TOKEN@HOST:PORT"
+            )));
+        }
         let client_has_ca = connector.has_tls();
         let connector = if scheme == Some("http") { Connector::default() } else { connector.clone() };
         if scheme == Some("https") && !client_has_ca {

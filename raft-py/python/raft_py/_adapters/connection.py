@@ -20,6 +20,7 @@ from raft_py._types import Consistency
 
 T = TypeVar("T")
 _IMPORT_PATH = re.compile(r"[^\W\d]\w*(\.[^\W\d]\w*)*[.:][^\W\d]\w*")
+_SCHEME = "raft://"
 _MAX_NAME_LENGTH = 1024
 SHORTENED_LENGTH = 200
 """How much of a longer name remains in its key, before its hash."""
@@ -71,8 +72,10 @@ class Connection(Calls):
 
 def _backend_at(location: object) -> Backend:
     """Accepts a node or client, its import path, or endpoints. The last two may be `raft://` URLs."""
-    if isinstance(location, (str, list, tuple)):
-        location = ",".join(_parts_of(location if isinstance(location, str) else ",".join(location)))
+    if isinstance(location, (list, tuple)):
+        location = ",".join(location)
+    if isinstance(location, str):
+        location = ",".join(_parts_of(location))
     found = location
     if isinstance(location, str) and _IMPORT_PATH.fullmatch(location):
         try:
@@ -91,9 +94,12 @@ def _backend_at(location: object) -> Backend:
 
 
 def _parts_of(location: str) -> tuple[str, ...]:
-    """Splits a location at commas, and between Celery's failover URLs. The client parses each endpoint."""
-    parts = re.split(r",|;(?=raft://)", location)
-    return tuple(filter(None, (part.strip().removeprefix("raft://").removesuffix("/") for part in parts)))
+    """Splits a location at commas, and between Celery's failover URLs. The client parses each endpoint. One
+    with a token gets the URL's scheme, by which the client knows where the token may stand."""
+    scheme = _SCHEME if _SCHEME in location else ""
+    parts = re.split(f",|;(?={_SCHEME})", location)
+    bare = (part.strip().removeprefix(_SCHEME).removesuffix("/") for part in parts)
+    return tuple(scheme + part if "@" in part else part for part in bare if part)
 
 
 def _new_client(endpoints: tuple[str, ...]) -> RaftClient:
@@ -112,8 +118,8 @@ def _new_client(endpoints: tuple[str, ...]) -> RaftClient:
 
 
 def location_in(url: str) -> str:
-    """Returns what follows the scheme of a URL."""
-    return url.split("://", 1)[-1].removesuffix("/")
+    """Returns a URL with the plain scheme, instead of one such as `async+raft`."""
+    return _SCHEME + url.split("://", 1)[-1]
 
 
 def checked_prefix(prefix: object) -> str:

@@ -13,7 +13,7 @@ from urllib.parse import quote, unquote
 from celery._state import get_current_worker_task
 from celery.utils.imports import cwd_in_path
 
-from raft_py._adapters.celery.tokens import warn_of_token_as_user, without_token
+from raft_py._adapters.celery.tokens import without_token
 from raft_py._adapters.connection import Connection, EndpointError, checked_prefix, location_in
 from raft_py._coroutines import Mode, run_blocking
 from raft_py._errors import ConfigError, TooLargeError
@@ -36,7 +36,6 @@ class Namespace:
         self._prefix = checked_prefix(options.get("global_keyprefix") or prefix_in_url or "celery/")
         self._overridden_prefix = None if prefix_in_url == self._prefix else prefix_in_url
         location = location_in(url)
-        warn_of_token_as_user(url)
         try:
             self.connection = Connection(location, Mode.BLOCKING)
         except ConfigError:

@@ -9,23 +9,10 @@ from typing import Any
 
 from celery.app import utils
 
-from raft_py._log import CELERY_LOG, warn_visibly
-
-_warn_once = functools.cache(functools.partial(warn_visibly, CELERY_LOG))
-
 
 def without_token(url: str, mask: str = "**") -> str:
     """Hides the tokens in the endpoints of a URL."""
     return re.sub(r"((?:\w+://)*)[^,]+@", lambda found: f"{found[1]}{mask}@", url)
-
-
-def warn_of_token_as_user(url: str) -> None:
-    """Warns once about `raft://TOKEN@HOST`."""
-    if re.search(r"(://|,)[^:,]+@", url):
-        _warn_once(
-            f"the URL of {url.rpartition('@')[2]} has a token in the place of a user name, which other tools "
-            "do not mask: set RAFT_TOKEN instead, or write raft://:TOKEN@HOST:PORT",
-        )
 
 
 def take_url(connection: Any) -> str:
