@@ -1,0 +1,123 @@
+"""Each kind of class whose snapshots differ between 0.12.0 and later releases, for any release of raft_py.
+
+As a program: `NODE_ID PORT PEERS`. The node holds the cluster version at 8, and stops gracefully at SIGTERM.
+"""
+
+import logging
+import signal
+import sys
+import threading
+from dataclasses import dataclass
+from typing import Any
+
+from raft_py import RaftNode, replicated
+from raft_py.batteries import ReplPriorityQueue, ReplQueue, ReplSet
+
+
+class Plain:
+    def __init__(self) -> None:
+        self.numbers: list[int] = []
+
+    @replicated
+    def record(self, number: int) -> None:
+        self.numbers.append(number)
+
+    def recorded(self) -> list[int]:
+        return self.numbers
+
+
+class OnlySnapshot(Plain):
+    def snapshot(self) -> Any:
+        return {"numbers": self.numbers}
+
+
+class OnlyRestore(Plain):
+    def restore(self, state: Any) -> None:
+        self.numbers = list(state["numbers"])
+
+
+class Slotted(Plain):
+    __slots__ = ("lock", "numbers")
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.lock = threading.Lock()
+
+
+class Items(dict[int, str]):
+    @replicated
+    def record(self, number: int) -> None:
+        self[number] = "recorded"
+
+    def recorded(self) -> list[int]:
+        return list(self)
+
+
+class _Marking:
+    """Adds attributes to a battery. Only later releases keep `last`, so no result depends on it."""
+
+    last = None
+
+    @replicated
+    def record(self: Any, number: int) -> None:
+        (self.add if isinstance(self, ReplSet) else self.put)(number)
+        self.last = number
+
+    def recorded(self: Any) -> list[int]:
+        return sorted(self)
+
+    def marked(self) -> int | None:
+        return self.last
+
+
+class MarkingQueue(_Marking, ReplQueue):
+    pass
+
+
+class MarkingHeap(_Marking, ReplPriorityQueue):
+    pass
+
+
+class MarkingSet(_Marking, ReplSet):
+    pass
+
+
+@dataclass
+class Order:
+    number: int
+    paid = False  # Without an annotation, this is no field.
+
+
+class Orders:
+    def __init__(self) -> None:
+        self.orders: list[Order] = []
+
+    @replicated
+    def record(self, number: int) -> None:
+        self.orders.append(Order(number))
+        self.orders[-1].paid = True
+
+    def recorded(self) -> list[int]:
+        return [order.number for order in self.orders]
+
+    def marked(self) -> int | None:
+        return next((order.number for order in reversed(self.orders) if order.paid), None)
+
+
+MARKING = (MarkingQueue, MarkingHeap, MarkingSet, Orders)
+KINDS = (Plain, OnlySnapshot, OnlyRestore, Slotted, Items, *MARKING)
+
+
+def main() -> None:
+    logging.basicConfig(level=logging.INFO)
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit())
+    node_id, port, peers = sys.argv[1:]
+    members = dict(peer.split("=") for peer in peers.split(","))
+    shared = {kind.__name__: kind() for kind in KINDS}
+    with RaftNode(node_id, int(port), peers=members, shared=shared, max_cluster_version=8):
+        while True:
+            signal.pause()
+
+
+if __name__ == "__main__":
+    main()
