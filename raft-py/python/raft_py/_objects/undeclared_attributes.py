@@ -23,7 +23,7 @@ class UndeclaredAttributes:
         self.has_saved = False
         """Whether the snapshot has such an attribute."""
         self._convert = convert
-        self._supports_type = functools.cache(supports_type)
+        self._supports_type: Callable[[type], bool] = functools.cache(supports_type)
         self._cyclic: set[tuple[type, str, type]] = set()
         """The class, name and type of each attribute that has led to a cycle. Following it from every record
         could take quadratic time."""
