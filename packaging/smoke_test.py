@@ -55,13 +55,16 @@ int main(int argc, char **argv)
 {
     raft_node_config *config = NULL;
     raft_node *node = NULL;
+    raft_client *client = NULL;
     raft_value *value = NULL;
     int failed = argc != 3 || raft_node_config_new("solo", atoi(argv[1]), &config)
                  || raft_node_config_set_peers(config, argv[2]) || raft_node_open(config, &node)
-                 || raft_node_start(node) || raft_node_set_text(node, "name", "Raft", 60000, NULL)
-                 || raft_node_get(node, "name", RAFT_CONSISTENCY_DEFAULT, 60000, &value);
+                 || raft_node_start(node) || raft_node_client(node, &client)
+                 || raft_client_set_text(client, "name", "Raft", 60000, NULL)
+                 || raft_client_get(client, "name", RAFT_CONSISTENCY_DEFAULT, 60000, &value);
     puts(failed ? raft_last_error_message() : raft_value_data(value));
     raft_value_free(value);
+    raft_client_free(client);
     raft_node_free(node);
     raft_node_config_free(config);
     return failed;

@@ -98,8 +98,10 @@ def test_the_settings_of_a_c_node_take_effect(raft: Library, tmp_path: Path) -> 
     raft.raft_node_config_free(config)
     try:
         raft.ok("raft_node_start", node)
-        raft.ok("raft_node_set_text", node, b"a", b"1", 1000 * TIMEOUT, None)
-        assert raft.raft_node_set_text(node, b"b", b"1", 1000 * TIMEOUT, None) == STATUS["RAFT_TOO_LARGE"]
+        raft.write(node, b"a", b"1")
+        with raft.client_of(node) as client:
+            status = raft.raft_client_set_text(client, b"b", b"1", 1000 * TIMEOUT, None)
+        assert status == STATUS["RAFT_TOO_LARGE"]
     finally:
         raft.raft_node_free(node)
     assert any((tmp_path / "n").iterdir())

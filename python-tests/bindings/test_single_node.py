@@ -81,7 +81,7 @@ def test_c_takes_the_settings_in_any_order():
     raft.raft_node_config_free(config)
     try:
         raft.ok("raft_node_start", node)
-        raft.ok("raft_node_set_text", node, b"a", b"1", 1000 * TIMEOUT, None)
+        raft.write(node, b"a", b"1")
         members = run_client(f"localhost:{port}", "members", "list")
         assert f"solo  localhost:{port}  voter" in members.out
     finally:

@@ -18,31 +18,19 @@ import pytest
 from raft_harness import TIMEOUT, c_api_misuse, c_header
 from raft_harness.c_api_misuse import BAD, LARGE, OK, UTF8, Expectation, MisuseDriver
 from raft_harness.c_toolchain import prefix
-from raft_harness.libraft import STATUS, Event
+from raft_harness.libraft import STATUS, Event, KeyRange
 from raft_harness.ports import free_ports
 from raft_harness.process import PYTHON_TESTS
 
 pytestmark = pytest.mark.deadline(300)
 
 REQUEST = Expectation(optional=frozenset({"command", "query", "user_data"}))
-OTHER_STATE_MACHINE = 31
-
-
-def _named(empty: int) -> Expectation:
-    """A client checks the name of an object, and a node looks it up."""
-    optional = REQUEST.optional | {"on"}
-    return Expectation(optional=optional, empty={"on": empty}, too_long={"on": BAD}, not_utf8={"on": UTF8})
-
-
+NAMED = Expectation(
+    optional=REQUEST.optional | {"on"}, empty={"on": BAD}, too_long={"on": BAD}, not_utf8={"on": UTF8}
+)
 REQUESTS = {
-    "raft_node_propose_on": _named(OTHER_STATE_MACHINE),
-    "raft_node_query_on": _named(OTHER_STATE_MACHINE),
-    "raft_client_propose_on": _named(BAD),
-    "raft_client_query_on": _named(BAD),
-    "raft_node_propose": REQUEST,
-    "raft_node_query": REQUEST,
-    "raft_node_propose_async": REQUEST,
-    "raft_node_query_async": REQUEST,
+    "raft_client_propose_on": NAMED,
+    "raft_client_query_on": NAMED,
     "raft_client_propose": REQUEST,
     "raft_client_query": REQUEST,
     "raft_client_propose_async": REQUEST,
@@ -65,7 +53,6 @@ def _queued(text: str = "", empty: int = BAD) -> Expectation:
 
 c_api_misuse.ROWS.update(
     {
-        "raft_node_queue": Expectation(),
         "raft_client_queue": Expectation(),
         "raft_queue_fd": Expectation(for_null=-1),
         "raft_queue_next": Expectation(),
@@ -79,9 +66,7 @@ c_api_misuse.ROWS.update(
             too_long={"request": BAD, "json": LARGE},
             not_utf8={"request": UTF8, "json": UTF8},
         ),
-        "raft_queue_watch": _queued("query", empty=OK),
         "raft_queue_leadership": _queued(),
-        "raft_queue_unwatch": _queued(),
         "raft_queue_free": Expectation(),
     }
 )
@@ -98,8 +83,7 @@ def _of_lock(good: int = OK) -> Expectation:
 
 
 LOCKS = {
-    f"raft_{handle}_{call}": _of_lock(good)
-    for handle in ("node", "client")
+    f"raft_client_{call}": _of_lock(good)
     for call, good in [("lock", OK), ("campaign", OK), ("election_leader", STATUS["RAFT_NOT_FOUND"])]
 }
 c_api_misuse.ROWS.update(
@@ -131,7 +115,6 @@ c_api_misuse.ROWS.update(
         **{f"raft_client_{call}": Expectation() for call in ("list", "commit", "watch_range", "info")},
         **{f"raft_queue_{call}": _queued() for call in ("list", "commit", "watch_range", "cancel")},
         "raft_queue_campaign": dataclasses.replace(_of_lock(), optional=frozenset({"text", "user_data"})),
-        "raft_watch_next_changes": c_api_misuse.ROWS["raft_watch_next"],
         "raft_node_client": Expectation(),
         "raft_node_ready": Expectation(),
         "raft_result_operation": Expectation(),
@@ -153,12 +136,6 @@ class StateMachineCallbacks(ctypes.Structure):
         *((name, ctypes.c_void_p) for name in ("user_data", "apply", "query", "snapshot", "restore")),
         *((name, ctypes.c_void_p) for name in ("run_version", "destroy")),
     )
-
-
-class KeyRange(ctypes.Structure):
-    """raft_range."""
-
-    _fields_ = (("size", ctypes.c_size_t), ("key", ctypes.c_char_p), ("others", ctypes.c_uint64 * 6))
 
 
 class StateMachineMisuseDriver(MisuseDriver):
@@ -190,10 +167,10 @@ class StateMachineMisuseDriver(MisuseDriver):
         }
         raft.raft_node_config_free(config)
         raft.ok("raft_node_start", self._own["raft_node *"])
-        self.handles["raft_queue"] = raft.made("raft_node_queue", self.node)
+        self.handles["raft_queue"] = raft.made("raft_client_queue", self.local)
         self._event = Event(size=ctypes.sizeof(Event))
         self.handles["raft_event"] = ctypes.addressof(self._event)
-        self.handles["raft_lock"] = raft.made("raft_node_lock", self.node, b"released", 0, 0)
+        self.handles["raft_lock"] = raft.made("raft_client_lock", self.local, b"released", 0, 0)
         raft.ok("raft_lock_release", self.handles["raft_lock"], 0)
         self.handles["raft_lease"] = self._lease()
         raft.ok("raft_lease_release", self.handles["raft_lease"], 0)
@@ -211,10 +188,10 @@ class StateMachineMisuseDriver(MisuseDriver):
 
     def fresh(self, function: c_header.Function) -> int | None:
         if function.name == "raft_queue_free":
-            return self.raft.made("raft_node_queue", self.node)
+            return self.raft.made("raft_client_queue", self.local)
         if function.name == "raft_lock_free":
             return self.raft.made(
-                "raft_node_lock", self._own["raft_node *"], os.urandom(8).hex().encode(), 0, 0
+                "raft_client_lock", self._own["raft_client *"], os.urandom(8).hex().encode(), 0, 0
             )
         if function.name == "raft_lease_free":
             return self._lease()
@@ -266,18 +243,13 @@ def test_every_function_of_the_header_has_a_row() -> None:
     assert set(names) == set(c_api_misuse.ROWS)
 
 
-def test_the_reference_shows_one_way_to_do_each_thing() -> None:
-    functions = c_header.functions()
-    superseded = [function for function in functions if function.is_superseded]
-    assert superseded == functions[-len(superseded) :]
-    current = "".join(function.comment for function in functions if not function.is_superseded)
-    assert not [function.name for function in superseded if f"{function.name}(" in current]
-    assert "Pointers:" not in current
+def test_no_comment_has_a_paragraph_about_pointers() -> None:
+    assert not [function.name for function in c_header.functions() if "Pointers:" in function.comment]
 
 
 def test_one_bad_argument_at_a_time() -> None:
     said = run_misuse("one-by-one")
-    assert re.search(r"^1[4-9]\d\d cases, 1[7-9]\d functions$", said, re.MULTILINE), said[-200:]
+    assert re.search(r"^1[3-9]\d\d cases, 1[4-9]\d functions$", said, re.MULTILINE), said[-200:]
 
 
 @pytest.mark.long

@@ -12,7 +12,7 @@ from raft_harness import MakeCluster
 from raft_harness.c_node import CNode
 from raft_harness.c_toolchain import VALGRIND, prefix, program, require_tools, run
 from raft_harness.cluster import Cluster, Node
-from raft_harness.libraft import STATUS, Event, Library
+from raft_harness.libraft import SINCE_NOW, STATUS, Event, Library, key_range
 from raft_harness.ports import free_ports
 from raft_harness.process import REPOSITORY
 from raft_harness.waiting import TIMEOUT, eventually
@@ -89,8 +89,24 @@ def test_the_example_applies_each_command_once_when_the_leader_is_killed(make_cl
         assert adder.process.wait() == 0
 
 
+class Entry(ctypes.Structure):
+    """The first fields of raft_entry."""
+
+    _fields_ = (("key", ctypes.c_char_p), ("others", ctypes.c_uint64 * 5), ("version", ctypes.c_uint64))
+
+
+class Result(ctypes.Structure):
+    """The first fields of raft_result."""
+
+    _fields_ = (
+        ("revision", ctypes.c_uint64),
+        ("count", ctypes.c_size_t),
+        ("entries", ctypes.POINTER(ctypes.POINTER(Entry))),
+    )
+
+
 def _events(raft: Library, queue: int) -> Iterator[tuple[str, Any]]:
-    """The status and the value of each event, none of which is the last."""
+    """The status of each event, and its value or its changed keys. No event is the last."""
     names = {number: name for name, number in STATUS.items()}
     event = Event(size=ctypes.sizeof(Event))
     while True:
@@ -98,7 +114,11 @@ def _events(raft: Library, queue: int) -> Iterator[tuple[str, Any]]:
             assert select.select([raft.raft_queue_fd(queue)], [], [], TIMEOUT)[0], "no event came"
         assert event.more, raft.message()
         value = json.loads(ctypes.string_at(raft.raft_value_json(event.value))) if event.value else None
+        if event.result:
+            result = Result.from_address(event.result)
+            value = [(entry[0].key, entry[0].version) for entry in result.entries[: result.count]]
         raft.raft_value_free(event.value)
+        raft.raft_result_free(event.result)
         yield names[event.status], value
 
 
@@ -118,14 +138,15 @@ def test_watches_continue_after_an_outage(make_cluster: MakeCluster) -> None:
     raft.raft_node_config_free(config)
     raft.ok("raft_node_start", node)
     client = raft.client(first.port)
-    queues = [raft.made("raft_node_queue", node), *(raft.made("raft_client_queue", client) for _ in range(2))]
+    with raft.client_of(node) as local:
+        queues = [raft.made("raft_client_queue", each) for each in (local, client, client)]
     try:
         eventually(lambda: third.http.get("/readyz").status == 200, "the node in this process votes")
         for queue in queues[:2]:
-            raft.ok("raft_queue_watch", queue, b"", None)
+            raft.ok("raft_queue_watch_range", queue, key_range(prefix=b""), SINCE_NOW, None)
         raft.ok("raft_queue_leadership", queues[2], None)
         *watches, leaders = (_events(raft, queue) for queue in queues)
-        assert [next(watch)[1]["changes"] for watch in watches] == [[], []]
+        assert [next(watch)[1] for watch in watches] == [[], []]
         before = next(value for _, value in leaders if value["leader_id"])
 
         first.kill()
@@ -137,7 +158,7 @@ def test_watches_continue_after_an_outage(make_cluster: MakeCluster) -> None:
 
         for watch in watches:
             changed = next(value for status, value in watch if status == "RAFT_OK")
-            assert changed["changes"][0]["set"]["version"] == 1
+            assert changed == [(b"k", 1)]
         assert next(value for _, value in leaders if value["leader_id"])["term"] > before["term"]
     finally:
         for queue in queues:

@@ -9,7 +9,7 @@ import pytest
 from raft_harness import MakeCluster, eventually
 from raft_harness.c_toolchain import prefix, run
 from raft_harness.doc_runner import blocks
-from raft_harness.libraft import STATUS, Library
+from raft_harness.libraft import SINCE_NOW, STATUS, Library, key_range
 from raft_harness.ports import free_ports
 from raft_harness.process import REPOSITORY
 
@@ -47,7 +47,7 @@ def test_a_watch_distinguishes_a_hung_node_from_a_lack_of_changes(make_cluster: 
     node.set_eventually("k", 1)
     raft, result = Library(prefix().library), ctypes.c_void_p()
     client = raft.client(node.port)
-    watch = raft.made("raft_client_watch", client, b"key=k", 0)
+    watch = raft.made("raft_client_watch_range", client, key_range(key=b"k"), SINCE_NOW, 0)
 
     def next_status(timeout_ms: int) -> int:
         status: int = raft.raft_watch_next_changes(watch, timeout_ms, ctypes.addressof(result))

@@ -17,7 +17,7 @@ import pytest
 from raft_harness.namespaces import NamespaceCluster, inside, unavailable_reason
 from raft_harness.operator_actions import HOSTS, TIMEOUT, OperatedCluster
 from raft_harness.process import server_binary
-from raft_harness.releases import server_of_0_6
+from raft_harness.releases import previous_server
 from raft_harness.seeds import seed
 from raft_py import Key, Lock, RaftClient, Tls
 
@@ -125,7 +125,7 @@ def operate(cluster, actions):
 
 @pytest.mark.deadline(SECONDS + 4000)
 def test_watches_locks_and_writes_survive_random_operations(cluster):
-    cluster.binary = server_of_0_6()
+    cluster.binary = previous_server()
     operate(cluster, plan(cluster.chance))
 
 

@@ -7,6 +7,8 @@
 
 #include "../../raft-ffi/tests/check.h"
 
+#define RANGE(...) (&(raft_range){.size = sizeof(raft_range), __VA_ARGS__})
+
 static raft_node *make_node(unsigned short port)
 {
     char peers[64];
@@ -54,14 +56,14 @@ static raft_client *make_client(unsigned short port)
     return client;
 }
 
-static void writes(raft_node *node, raft_client *client)
+static void writes(raft_client *local, raft_client *client)
 {
     uint64_t first = 0, second = 0;
-    CHECK(raft_node_set(node, "bytes", "\xff\0b", 3, 0, &first) == RAFT_OK);
+    CHECK(raft_client_set(local, "bytes", "\xff\0b", 3, 0, &first) == RAFT_OK);
     CHECK(raft_client_set_text(client, "text", "h\xc3\xa9", 0, &second) == RAFT_OK);
     CHECK(first > 0 && second > first);
     CHECK(raft_client_set_json(client, "json", "{\"a\": [1, 2.50]}", 0, NULL) == RAFT_OK);
-    CHECK(raft_node_set(node, "empty", NULL, 0, 0, NULL) == RAFT_OK);
+    CHECK(raft_client_set(local, "empty", NULL, 0, 0, NULL) == RAFT_OK);
 }
 
 static void expect(raft_value *value, raft_kind kind, const char *data, size_t size, const char *json)
@@ -74,114 +76,114 @@ static void expect(raft_value *value, raft_kind kind, const char *data, size_t s
     raft_value_free(value);
 }
 
-static void reads(raft_node *node, raft_client *client)
+static void reads(raft_client *local, raft_client *client)
 {
     raft_value *value;
     CHECK(raft_client_get(client, "bytes", 0, 0, &value) == RAFT_OK);
     expect(value, RAFT_KIND_BYTES, "\xff\0b", 3, "{\"$base64\":\"/wBi\"}");
-    CHECK(raft_node_get(node, "text", RAFT_CONSISTENCY_LINEARIZABLE, 0, &value) == RAFT_OK);
+    CHECK(raft_client_get(local, "text", RAFT_CONSISTENCY_LINEARIZABLE, 0, &value) == RAFT_OK);
     expect(value, RAFT_KIND_TEXT, "h\xc3\xa9", 3, "\"h\xc3\xa9\"");
-    CHECK(raft_node_get(node, "json", RAFT_CONSISTENCY_STALE, 0, &value) == RAFT_OK);
+    CHECK(raft_client_get(local, "json", RAFT_CONSISTENCY_STALE, 0, &value) == RAFT_OK);
     expect(value, RAFT_KIND_JSON, "{\"a\": [1, 2.50]}", 16, "{\"a\": [1, 2.50]}");
     CHECK(raft_client_get(client, "empty", RAFT_CONSISTENCY_STALE, 0, &value) == RAFT_OK);
     expect(value, RAFT_KIND_BYTES, "", 0, "\"\"");
 }
 
-static void lists(raft_node *node, raft_client *client)
+static void lists(raft_client *local, raft_client *client)
 {
-    raft_keys *keys;
-    CHECK(raft_client_keys(client, "", 0, 0, &keys) == RAFT_OK);
-    CHECK(raft_keys_count(keys) == 4);
-    CHECK(strcmp(raft_keys_at(keys, 0), "bytes") == 0 && raft_keys_size_at(keys, 0) == 5);
-    CHECK(raft_keys_at(keys, 4) == NULL && raft_keys_size_at(keys, 4) == 0);
-    raft_keys_free(keys);
-    CHECK(raft_node_keys(node, "te", 0, 0, &keys) == RAFT_OK);
-    CHECK(raft_keys_count(keys) == 1);
-    raft_keys_free(keys);
+    raft_result *keys;
+    CHECK(raft_client_list(client, RANGE(.prefix = "", .keys_only = true), 0, 0, &keys) == RAFT_OK);
+    CHECK(keys->count == 4);
+    CHECK(strcmp(keys->entries[0]->key, "bytes") == 0 && keys->entries[0]->key_size == 5);
+    raft_result_free(keys);
+    CHECK(raft_client_list(local, RANGE(.prefix = "te", .keys_only = true), 0, 0, &keys) == RAFT_OK);
+    CHECK(keys->count == 1);
+    raft_result_free(keys);
 }
 
-static void documents(raft_node *node, raft_client *client)
+static void documents(raft_client *local, raft_client *client)
 {
     char *json;
     uint64_t index, bytes, took;
-    CHECK(raft_node_status(node, 0, &json) == RAFT_OK && strstr(json, "\"leader\""));
+    CHECK(raft_client_status(local, 0, &json) == RAFT_OK && strstr(json, "\"leader\""));
     raft_string_free(json);
-    CHECK(raft_node_explain(node, 0, &json) == RAFT_OK && strstr(json, "\"ok\":true"));
+    CHECK(raft_client_explain(local, 0, &json) == RAFT_OK && strstr(json, "\"ok\":true"));
     raft_string_free(json);
     CHECK(raft_client_status(client, 0, &json) == RAFT_OK);
     raft_string_free(json);
     CHECK(raft_client_explain(client, 0, &json) == RAFT_OK);
     raft_string_free(json);
-    CHECK(raft_node_members(node, 0, &json) == RAFT_OK && strstr(json, "\"voter\""));
+    CHECK(raft_client_members(local, 0, &json) == RAFT_OK && strstr(json, "\"voter\""));
     raft_string_free(json);
     CHECK(raft_client_members(client, 0, &json) == RAFT_OK);
     raft_string_free(json);
-    CHECK(raft_node_add_member(node, "n", "127.0.0.1:1", false, 0) == RAFT_CONFLICT);
+    CHECK(raft_client_add_member(local, "n", "127.0.0.1:1", false, 0) == RAFT_CONFLICT);
     CHECK(raft_client_add_member(client, "n", "nowhere", true, 0) == RAFT_BAD_REQUEST);
-    CHECK(raft_node_promote_member(node, "n", 0) == RAFT_OK);
+    CHECK(raft_client_promote_member(local, "n", 0) == RAFT_OK);
     CHECK(raft_client_promote_member(client, "other", 0) == RAFT_CONFLICT);
-    CHECK(raft_node_remove_member(node, "n", false, 0) == RAFT_CONFLICT);
+    CHECK(raft_client_remove_member(local, "n", false, 0) == RAFT_CONFLICT);
     CHECK(raft_client_remove_member(client, "other", true, 0) == RAFT_CONFLICT);
-    CHECK(raft_node_set_priority(node, "n", 1, 0) == RAFT_OK);
+    CHECK(raft_client_set_priority(local, "n", 1, 0) == RAFT_OK);
     CHECK(raft_client_set_priority(client, "other", 1, 0) == RAFT_CONFLICT);
-    CHECK(raft_node_replace_member(node, "other", "m", "127.0.0.1:1", 0) == RAFT_CONFLICT);
+    CHECK(raft_client_replace_member(local, "other", "m", "127.0.0.1:1", 0) == RAFT_CONFLICT);
     CHECK(raft_client_replace_member(client, "n", "m", "nowhere", 0) == RAFT_BAD_REQUEST);
-    CHECK(raft_node_snapshot(node, 0, &index, &bytes, NULL) == RAFT_OK && index > 0 && bytes > 0);
+    CHECK(raft_client_snapshot(local, 0, &index, &bytes, NULL) == RAFT_OK && index > 0 && bytes > 0);
     CHECK(raft_client_snapshot(client, 0, &bytes, NULL, &took) == RAFT_OK && bytes > index && took < 60000);
-    CHECK(raft_node_transfer(node, "n", 0, NULL) == RAFT_OK);
+    CHECK(raft_client_transfer(local, "n", 0, NULL) == RAFT_OK);
     CHECK(raft_client_transfer(client, "n", 0, &json) == RAFT_OK && strcmp(json, "n") == 0);
     raft_string_free(json);
     CHECK(raft_client_transfer(client, NULL, 0, &json) == RAFT_CONFLICT && json == NULL);
 }
 
-static void conditions(raft_node *node, raft_client *client)
+static void conditions(raft_client *local, raft_client *client)
 {
     raft_write_options options = {.size = sizeof options, .condition = RAFT_IF_ABSENT};
     uint64_t revision = 1, lease = 0, count = 0;
     int64_t sum = 0;
     bool deleted = false;
     char *json;
+    raft_result *listed;
     CHECK(raft_client_lease_grant(client, 60000, 0, &lease) == RAFT_OK && lease > 0);
     options.lease = lease;
-    CHECK(raft_node_set_with(node, "if/a", "\xff", 1, &options, 0, NULL) == RAFT_OK);
-    CHECK(raft_last_error_current() == NULL);
+    CHECK(raft_client_set_with(local, "if/a", "\xff", 1, &options, 0, NULL) == RAFT_OK);
+    CHECK(raft_last_error_entry() == NULL);
     CHECK(raft_client_set_text_with(client, "if/a", "no", &options, 0, &revision) == RAFT_CONDITION_FAILED);
-    CHECK(revision == 0 && strstr(raft_last_error_current(), "\"value\":{\"$base64\":\"/w==\"}"));
+    CHECK(revision == 0 && !strcmp(raft_value_data(raft_last_error_entry()->value), "\xff"));
     options.lease = 0;
     options.condition = RAFT_IF_VALUE;
     options.value = "{\"$base64\":\"/w==\"}";
     CHECK(raft_client_set_json_with(client, "if/b", "1", &options, 0, NULL) == RAFT_CONDITION_FAILED);
-    CHECK(strcmp(raft_last_error_current(), "null") == 0);
-    CHECK(raft_node_delete_with(node, "if/a", &options, 0, &deleted, &revision) == RAFT_OK && deleted);
+    CHECK(raft_last_error_entry() == NULL);
+    CHECK(raft_client_delete_with(local, "if/a", &options, 0, &deleted, &revision) == RAFT_OK && deleted);
     CHECK(raft_client_delete_with(client, "if/a", NULL, 0, &deleted, NULL) == RAFT_OK && !deleted);
     options.ttl_ms = 5;
-    CHECK(raft_node_delete_with(node, "if/a", &options, 0, NULL, NULL) == RAFT_BAD_REQUEST);
-    CHECK(raft_last_error_current() == NULL);
-    CHECK(raft_node_increment(node, "if/n", 5, 0, NULL, NULL) == RAFT_OK);
+    CHECK(raft_client_delete_with(local, "if/a", &options, 0, NULL, NULL) == RAFT_BAD_REQUEST);
+    CHECK(raft_last_error_entry() == NULL);
+    CHECK(raft_client_increment(local, "if/n", 5, 0, NULL, NULL) == RAFT_OK);
     CHECK(raft_client_increment(client, "if/n", -7, 0, &sum, &revision) == RAFT_OK && sum == -2);
-    CHECK(raft_node_txn(node, "{\"then\":[{\"get\":{\"key\":\"if/n\"}}]}", 0, &json) == RAFT_OK);
+    CHECK(raft_client_txn(local, "{\"then\":[{\"get\":{\"key\":\"if/n\"}}]}", 0, &json) == RAFT_OK);
     CHECK(strstr(json, "\"value\":-2"));
     raft_string_free(json);
     CHECK(raft_client_txn(client, "{\"than\":[]}", 0, &json) == RAFT_BAD_REQUEST && json == NULL);
-    CHECK(raft_client_range(client, "prefix=if/&count=true", 0, 0, &json) == RAFT_OK);
-    CHECK(strstr(json, "\"count\":1,"));
-    raft_string_free(json);
-    CHECK(raft_node_range(node, "prefix", RAFT_CONSISTENCY_STALE, 0, &json) == RAFT_OK);
-    raft_string_free(json);
-    CHECK(raft_node_lease_keep(node, lease, 0) == RAFT_OK);
+    CHECK(raft_client_list(client, RANGE(.prefix = "if/", .count_only = true), 0, 0, &listed) == RAFT_OK);
+    CHECK(listed->number == 1);
+    raft_result_free(listed);
+    CHECK(raft_client_list(local, RANGE(.prefix = ""), RAFT_CONSISTENCY_STALE, 0, &listed) == RAFT_OK);
+    raft_result_free(listed);
+    CHECK(raft_client_lease_keep(local, lease, 0) == RAFT_OK);
     CHECK(raft_client_lease_revoke(client, lease, 0, &count) == RAFT_OK && count == 0);
     CHECK(raft_client_lease_keep(client, lease, 0) == RAFT_LEASE_NOT_FOUND);
-    CHECK(raft_node_lease_revoke(node, lease, 0, NULL) == RAFT_LEASE_NOT_FOUND);
-    CHECK(raft_node_lease_grant(node, 0, 0, &lease) == RAFT_BAD_REQUEST && lease == 0);
+    CHECK(raft_client_lease_revoke(local, lease, 0, NULL) == RAFT_LEASE_NOT_FOUND);
+    CHECK(raft_client_lease_grant(local, 0, 0, &lease) == RAFT_BAD_REQUEST && lease == 0);
     CHECK(raft_client_delete(client, "if/n", 0, NULL, NULL) == RAFT_OK);
 }
 
-static void locks(raft_node *node, raft_client *client)
+static void locks(raft_client *local, raft_client *client)
 {
     raft_lock *lock = NULL, *other = NULL;
     raft_value *leader = NULL;
-    CHECK(raft_node_campaign(node, "job", "first", 600000, 0, &lock) == RAFT_OK && raft_lock_is_held(lock));
-    CHECK(raft_node_lock(node, "job", 600000, 1, &other) != RAFT_OK && other == NULL);
+    CHECK(raft_client_campaign(local, "job", "first", 600000, 0, &lock) == RAFT_OK && raft_lock_is_held(lock));
+    CHECK(raft_client_lock(local, "job", 600000, 1, &other) != RAFT_OK && other == NULL);
     CHECK(raft_lock_proclaim(lock, "second", 0) == RAFT_OK && strstr(raft_lock_guard(lock), "job/"));
     CHECK(raft_client_election_leader(client, "job", 0, &leader) == RAFT_OK);
     CHECK(!strcmp(raft_value_json(leader), "\"second\""));
@@ -195,40 +197,43 @@ static void locks(raft_node *node, raft_client *client)
     raft_lock_free(lock);
     raft_lock_free(other);
     CHECK(raft_client_campaign(client, "", "x", 0, 0, &lock) == RAFT_BAD_REQUEST && lock == NULL);
-    CHECK(raft_node_election_leader(node, "job", 0, &leader) == RAFT_NOT_FOUND && leader == NULL);
+    CHECK(raft_client_election_leader(local, "job", 0, &leader) == RAFT_NOT_FOUND && leader == NULL);
 }
 
-static void watches(raft_node *node, raft_client *client)
+static void watches(raft_client *local, raft_client *client)
 {
     raft_watch *watch = NULL;
-    char *json = NULL;
-    CHECK(raft_node_watch(node, "prefix=seen/", 0, &watch) == RAFT_OK);
-    CHECK(raft_watch_next(watch, 50, &json) == RAFT_TIMEOUT && json == NULL);
+    raft_result *changes = NULL;
+    CHECK(raft_client_watch_range(local, RANGE(.prefix = "seen/"), RAFT_SINCE_NOW, 0, &watch) == RAFT_OK);
+    CHECK(raft_watch_next_changes(watch, 50, &changes) == RAFT_TIMEOUT && changes == NULL);
     CHECK(raft_client_set_text(client, "seen/a", "x", 0, NULL) == RAFT_OK);
-    CHECK(raft_watch_next(watch, 0, &json) == RAFT_OK && strstr(json, "{\"set\":{\"key\":\"seen/a\""));
-    raft_string_free(json);
+    CHECK(raft_watch_next_changes(watch, 0, &changes) == RAFT_OK && !changes->entries[0]->deleted);
+    CHECK(!strcmp(changes->entries[0]->key, "seen/a"));
+    raft_result_free(changes);
     raft_watch_free(watch);
-    CHECK(raft_client_watch(client, "key=seen/a&since=1", 0, &watch) == RAFT_OK);
-    CHECK(raft_watch_next(watch, 0, &json) == RAFT_OK && strstr(json, "\"value\":\"x\""));
-    raft_string_free(json);
+    CHECK(raft_client_watch_range(client, RANGE(.key = "seen/a"), 1, 0, &watch) == RAFT_OK);
+    CHECK(raft_watch_next_changes(watch, 0, &changes) == RAFT_OK);
+    CHECK(!strcmp(raft_value_data(changes->entries[0]->value), "x"));
+    raft_result_free(changes);
     CHECK(raft_watch_stop(watch) == RAFT_OK);
-    CHECK(raft_watch_next(watch, 0, &json) == RAFT_INTERRUPTED && json == NULL);
+    CHECK(raft_watch_next_changes(watch, 0, &changes) == RAFT_INTERRUPTED && changes == NULL);
     raft_watch_free(watch);
-    CHECK(raft_client_watch(client, "keys=", 0, &watch) == RAFT_BAD_REQUEST && watch == NULL);
+    CHECK(raft_client_watch_range(client, RANGE(.key = "a", .prefix = "a"), 0, 0, &watch) == RAFT_BAD_REQUEST);
+    CHECK(watch == NULL);
     CHECK(raft_client_delete(client, "seen/a", 0, NULL, NULL) == RAFT_OK);
 }
 
-static void failures(raft_node *node, raft_client *client)
+static void failures(raft_node *node, raft_client *local, raft_client *client)
 {
     static const char large[1001];
     raft_value *value = (raft_value *)node;
     bool deleted = false;
     uint64_t revision = 1;
-    CHECK(raft_node_delete(node, "text", 0, &deleted, &revision) == RAFT_OK && deleted && revision > 1);
+    CHECK(raft_client_delete(local, "text", 0, &deleted, &revision) == RAFT_OK && deleted && revision > 1);
     CHECK(raft_client_delete(client, "text", 0, &deleted, NULL) == RAFT_OK && !deleted);
     CHECK(raft_client_get(client, "text", 0, 0, &value) == RAFT_NOT_FOUND && value == NULL);
     CHECK(strstr(raft_last_error_message(), "\"text\" is not set"));
-    CHECK(raft_node_set(node, "k", large, sizeof large, 0, &revision) == RAFT_TOO_LARGE && revision == 0);
+    CHECK(raft_client_set(local, "k", large, sizeof large, 0, &revision) == RAFT_TOO_LARGE && revision == 0);
     CHECK(raft_client_set(client, "k", large, sizeof large, 0, NULL) == RAFT_TOO_LARGE);
     CHECK(raft_client_set_json(client, "k", "{", 0, NULL) == RAFT_BAD_REQUEST);
     CHECK(raft_node_start(node) == RAFT_OK);
@@ -251,30 +256,33 @@ int main(int argc, char **argv)
     unsigned short port = (unsigned short)(argc > 1 ? atoi(argv[1]) : 0);
     raft_node *node = make_node(port);
     raft_client *client = make_client(port);
+    raft_client *local;
     raft_value *nothing;
+    CHECK(raft_node_client(node, &local) == RAFT_OK);
     CHECK(raft_abi_version() == RAFT_ABI_VERSION);
     CHECK(raft_version_number() == RAFT_VERSION_NUMBER);
     CHECK(raft_set_log_callback(count_line, NULL, 9) == RAFT_BAD_REQUEST);
     CHECK(raft_set_log_callback(count_line, (void *)&led, RAFT_LOG_INFO) == RAFT_OK);
     CHECK(raft_node_start(node) == RAFT_OK);
-    writes(node, client);
-    reads(node, client);
-    lists(node, client);
-    documents(node, client);
-    conditions(node, client);
-    watches(node, client);
-    locks(node, client);
-    failures(node, client);
+    writes(local, client);
+    reads(local, client);
+    lists(local, client);
+    documents(local, client);
+    conditions(local, client);
+    watches(local, client);
+    locks(local, client);
+    failures(node, local, client);
     CHECK(raft_node_stop(node, 0) == RAFT_OK);
     CHECK(raft_set_log_callback(NULL, NULL, 0) == RAFT_OK);
     CHECK(led == 1);
-    CHECK(raft_node_set_text(node, "k", "v", 0, NULL) == RAFT_SHUTTING_DOWN);
+    CHECK(raft_client_set_text(local, "k", "v", 0, NULL) == RAFT_SHUTTING_DOWN);
     CHECK(raft_client_get(client, "k", 0, 3000, &nothing) == RAFT_UNREACHABLE && nothing == NULL);
     CHECK(raft_node_start(node) == RAFT_OK);
     CHECK(raft_client_set_text(client, "k", "v", 0, NULL) == RAFT_OK);
     CHECK(raft_client_stop(client) == RAFT_OK);
     CHECK(raft_client_set_text(client, "k", "v", 0, NULL) == RAFT_SHUTTING_DOWN);
     raft_client_free(client);
+    raft_client_free(local);
     raft_node_free(node);
     puts("every call");
     return 0;

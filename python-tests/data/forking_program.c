@@ -30,9 +30,9 @@ static void check(raft_status status, const char *what)
 }
 
 /* A worker does not use the node, may create a client, and outlives the program. */
-static void work(raft_node *node, const char *address)
+static void work(raft_client *local, const char *address)
 {
-    if (raft_node_set_text(node, "k", "v", 0, NULL) != RAFT_FORKED)
+    if (raft_client_set_text(local, "k", "v", 0, NULL) != RAFT_FORKED)
         puts("failed: the worker writes through its parent's node");
     raft_client_config *config = NULL;
     raft_client *client = NULL;
@@ -45,11 +45,11 @@ static void work(raft_node *node, const char *address)
     _exit(0);
 }
 
-static void *keep_writing(void *node)
+static void *keep_writing(void *local)
 {
     uint64_t n = 0;
     raft_value *value = NULL;
-    raft_status status = raft_node_get(node, "n", RAFT_CONSISTENCY_DEFAULT, 0, &value);
+    raft_status status = raft_client_get(local, "n", RAFT_CONSISTENCY_DEFAULT, 0, &value);
     if (status == RAFT_OK)
         n = strtoull(raft_value_json(value), NULL, 10);
     else if (status != RAFT_NOT_FOUND)
@@ -59,7 +59,7 @@ static void *keep_writing(void *node)
     for (;;) {
         char json[32];
         snprintf(json, sizeof json, "%" PRIu64, ++n);
-        if (raft_node_set_json(node, "n", json, 0, NULL) != RAFT_OK)
+        if (raft_client_set_json(local, "n", json, 0, NULL) != RAFT_OK)
             return NULL;
         printf("wrote %" PRIu64 "\n", n);
         fflush(stdout);
@@ -71,6 +71,7 @@ int main(int argc, char **argv)
     char peers[64], address[32];
     raft_node_config *config = NULL;
     raft_node *node = NULL;
+    raft_client *local = NULL;
     if (argc != 2)
         return 2;
     snprintf(address, sizeof address, "127.0.0.1:%s", argv[1]);
@@ -81,6 +82,7 @@ int main(int argc, char **argv)
     check(raft_node_open(config, &node), "the node");
     raft_node_config_free(config);
     check(raft_node_start(node), "the start");
+    check(raft_node_client(node, &local), "the node's client");
 
     /* After the start: had one of the node's threads not blocked it, the signal would end the process there. */
     sigset_t stopping;
@@ -92,14 +94,15 @@ int main(int argc, char **argv)
     fflush(stdout);
     for (int n = 0; n < 2; n++)
         if (fork() == 0)
-            work(node, address);
+            work(local, address);
     if (chdir("/") != 0)
         return 3;
     pthread_t writer;
-    pthread_create(&writer, NULL, keep_writing, node);
+    pthread_create(&writer, NULL, keep_writing, local);
     sigwait(&stopping, &number);
     check(raft_node_stop(node, 0), "the stop");
     pthread_join(writer, NULL);
+    raft_client_free(local);
     raft_node_free(node);
     puts("stopped");
     return 0;

@@ -23,6 +23,7 @@
 static int complaints;
 static raft_node *node;
 static raft_client *client;
+static raft_client *local; /* of `node` */
 static volatile int lines;
 static volatile int is_blocked;
 
@@ -31,13 +32,16 @@ static raft_node *start(const char *port, const char *directory)
     char peers[64];
     raft_node_config *config;
     raft_node *started;
+    raft_client *writer;
     snprintf(peers, sizeof peers, "n=127.0.0.1:%s", port);
     CHECK(!raft_node_config_new("n", (uint16_t)atoi(port), &config));
     CHECK(!raft_node_config_set_peers(config, peers));
     CHECK(!(directory ? raft_node_config_set_data_dir(config, directory) : raft_node_config_set_ephemeral(config, true)));
     CHECK(!raft_node_open(config, &started));
     CHECK(!raft_node_start(started));
-    CHECK(!raft_node_set_text(started, "k", "v", 0, NULL));
+    CHECK(!raft_node_client(started, &writer));
+    CHECK(!raft_client_set_text(writer, "k", "v", 0, NULL));
+    raft_client_free(writer);
     raft_node_config_free(config);
     return started;
 }
@@ -55,9 +59,10 @@ static void open_client(const char *port)
 
 static void use_and_free(void)
 {
-    CHECK(!raft_node_set_text(node, "k", "late", 0, NULL));
+    CHECK(!raft_client_set_text(local, "k", "late", 0, NULL));
     CHECK(!raft_client_set_text(client, "k", "later", 0, NULL));
     raft_client_free(client);
+    raft_client_free(local);
     raft_node_free(node);
 }
 
@@ -65,15 +70,15 @@ static void at_the_end_of_a_thread(void *nothing) { (void)nothing, use_and_free(
 
 static void *end_with_a_destructor(void *key)
 {
-    CHECK(!raft_node_set_text(node, "k", "early", 0, NULL)); /* now Rust has values that belong to this thread */
+    CHECK(!raft_client_set_text(local, "k", "early", 0, NULL)); /* now Rust has values that belong to this thread */
     pthread_setspecific(*(pthread_key_t *)key, key);
     return NULL;
 }
 
 static void *wait_for_a_change(void *watch)
 {
-    char *json;
-    raft_watch_next(watch, 700, &json);
+    raft_result *changes;
+    raft_watch_next_changes(watch, 700, &changes);
     return NULL;
 }
 
@@ -81,7 +86,7 @@ static void count(raft_log_level level, const char *target, const char *message,
 {
     (void)level, (void)target, (void)message, (void)data;
     CHECK(!raft_client_increment(client, "lines", 1, 0, NULL, NULL));
-    CHECK(!raft_node_set_text(node, "k", "from a callback", 0, NULL));
+    CHECK(!raft_client_set_text(local, "k", "from a callback", 0, NULL));
     lines++;
 }
 
@@ -98,7 +103,7 @@ static void use_in_a_child(const char *port)
     pid_t child = fork();
     int status = 0;
     if (!child) {
-        CHECK(raft_node_set_text(node, "k", "w", 1000, NULL) == RAFT_FORKED);
+        CHECK(raft_client_set_text(local, "k", "w", 1000, NULL) == RAFT_FORKED);
         raft_node_free(node); /* does nothing */
         CHECK(!raft_set_log_callback(NULL, NULL, 0));
         raft_node_free(start(port, NULL));
@@ -116,6 +121,7 @@ int main(int argc, char **argv)
 #define MOMENT(name) (!strcmp(moment, name) && ++is)
     /* Stopping a node waits only a second for the log callback, so its writes must not wait for a disk. */
     node = start(port, strcmp(moment, "log-callback") ? "data" : NULL);
+    CHECK(!raft_node_client(node, &local));
     open_client(port);
     if (MOMENT("exit")) {
         atexit(use_and_free);
@@ -132,7 +138,8 @@ int main(int argc, char **argv)
     if (MOMENT("cancelled")) {
         raft_watch *watch;
         pthread_t thread;
-        CHECK(!raft_client_watch(client, "", 0, &watch));
+        raft_range all = {.size = sizeof all, .prefix = ""};
+        CHECK(!raft_client_watch_range(client, &all, RAFT_SINCE_NOW, 0, &watch));
         pthread_create(&thread, NULL, wait_for_a_change, watch);
         usleep(200000);
         pthread_cancel(thread);
@@ -144,7 +151,7 @@ int main(int argc, char **argv)
         for (int n = 0; n < 3; n++) close(n);
         CHECK(!raft_node_stop(node, 0));
         CHECK(!raft_node_start(node));
-        CHECK(!raft_node_set_text(node, "k", "w", 0, NULL));
+        CHECK(!raft_client_set_text(local, "k", "w", 0, NULL));
         for (int n = 0; n < 3; n++) {
             char link[32];
             snprintf(link, sizeof link, "/proc/self/fd/%d", n);

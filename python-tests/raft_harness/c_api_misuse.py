@@ -14,12 +14,12 @@ import sys
 import threading
 from collections.abc import Iterator
 from dataclasses import dataclass, field
-from itertools import islice
+from itertools import islice, product
 from pathlib import Path
 from typing import Any
 
 from raft_harness.c_header import Function, Parameter
-from raft_harness.libraft import STATUS, Library
+from raft_harness.libraft import SINCE_NOW, STATUS, Library, key_range
 from raft_harness.ports import free_ports
 
 OK, NULL = STATUS["RAFT_OK"], STATUS["RAFT_NULL_ARGUMENT"]
@@ -89,15 +89,12 @@ _STORE = {
     "delete_with": _write(),
     "increment": _write(),
     "txn": Expectation(empty={"json": BAD}, too_long={"json": LARGE}, not_utf8={"json": UTF8}),
-    "range": _read("query"),
-    "watch": _read("query"),
     "lease_grant": Expectation(),
     # These get a lease that does not exist.
     "lease_keep": Expectation(good=NO_LEASE),
     "lease_revoke": Expectation(good=NO_LEASE, optional=frozenset({"count"})),
     "get": _read("key", empty=BAD),
     "delete": _write(),
-    "keys": _read("prefix"),
     "status": Expectation(),
     "explain": Expectation(),
     "transfer": Expectation(
@@ -140,7 +137,6 @@ ROWS: dict[str, Expectation] = {
     "raft_status_maybe_happened": Expectation(),
     "raft_status_is_retryable": Expectation(),
     "raft_last_error_message": Expectation(),
-    "raft_last_error_current": Expectation(),
     "raft_node_config_new": _setter("node_id", CONFIG),
     "raft_node_config_set": Expectation(
         empty={"name": CONFIG, "value": CONFIG},
@@ -179,7 +175,6 @@ ROWS: dict[str, Expectation] = {
     "raft_node_start": Expectation(),
     "raft_node_stop": Expectation(),
     "raft_node_free": Expectation(),
-    **{f"raft_node_{name}": row for name, row in _STORE.items()},
     **{f"raft_client_{name}": _write() for name in ("increment_with_ttl", "ttl", "set_ttl")},
     "raft_client_config_new": Expectation(),
     "raft_client_config_set_endpoints": _setter("endpoints"),
@@ -197,7 +192,7 @@ ROWS: dict[str, Expectation] = {
     "raft_client_free": Expectation(),
     **{f"raft_client_{name}": row for name, row in _STORE.items()},
     # These get a stopped node.
-    "raft_watch_next": Expectation(good=DOWN),
+    "raft_watch_next_changes": Expectation(good=DOWN),
     "raft_watch_stop": Expectation(),
     "raft_watch_free": Expectation(),
     "raft_value_kind": Expectation(),
@@ -206,10 +201,6 @@ ROWS: dict[str, Expectation] = {
     "raft_value_json": Expectation(),
     "raft_value_revision": Expectation(),
     "raft_value_free": Expectation(),
-    "raft_keys_count": Expectation(),
-    "raft_keys_at": Expectation(),
-    "raft_keys_size_at": Expectation(),
-    "raft_keys_free": Expectation(),
     "raft_string_free": Expectation(),
     "raft_set_log_callback": Expectation(optional=frozenset({"user_data"})),
 }
@@ -230,8 +221,6 @@ GOOD_TEXTS = {
     "endpoints": b"127.0.0.1:1",
     "token": b"a-token",
     "key": b"a key",
-    "prefix": b"",
-    "query": b"limit=5",
     "text": b"a text",
     "json": b'{"a": 1}',
 }
@@ -276,14 +265,14 @@ class MisuseDriver:
         assert not missing, f"raft.h and ROWS differ in: {', '.join(sorted(missing))}"
         self.node = raft.node(port)
         self.client = raft.client(port)
-        raft.ok("raft_node_set_text", self.node, b"there", b"v", 30_000, None)
+        self.local = raft.made("raft_node_client", self.node)
+        raft.write(self.node, b"there", b"v")
         self._options = WriteOptions(size=ctypes.sizeof(WriteOptions))
         self.handles = {
             "raft_write_options": ctypes.addressof(self._options),
             "raft_node": self.node,
             "raft_client": self.client,
-            "raft_value": raft.made("raft_node_get", self.node, b"there", 0, 0),
-            "raft_keys": raft.made("raft_node_keys", self.node, b"", 0, 0),
+            "raft_value": raft.made("raft_client_get", self.local, b"there", 0, 0),
             "raft_node_config": self.config("raft_node_config"),
             "raft_client_config": self.config("raft_client_config"),
         }
@@ -293,7 +282,8 @@ class MisuseDriver:
     def _ended_watch(self) -> int:
         """A watch that has ended, so that calls on it do not block."""
         node = self.raft.node(free_ports(1)[0])
-        watch = self.raft.made("raft_node_watch", node, b"", 30_000)
+        with self.raft.client_of(node) as local:
+            watch = self.raft.made("raft_client_watch_range", local, key_range(prefix=b""), SINCE_NOW, 30_000)
         self.raft.ok("raft_node_stop", node, 30_000)
         self.raft.raft_node_free(node)
         return watch
@@ -317,14 +307,12 @@ class MisuseDriver:
         place = ctypes.c_void_p()
         address = ctypes.addressof(place)
         if kind == "raft_value":
-            raft.raft_node_get(self.node, b"there", 2, 0, address)
-        elif kind == "raft_keys":
-            raft.raft_node_keys(self.node, b"", 2, 0, address)
+            raft.raft_client_get(self.local, b"there", 2, 0, address)
         elif kind == "raft_watch":
-            raft.raft_node_watch(self.node, b"", 0, address)
+            raft.raft_client_watch_range(self.local, key_range(prefix=b""), SINCE_NOW, 0, address)
         else:
             assert kind == "char", function
-            raft.raft_node_status(self.node, 0, address)
+            raft.raft_client_status(self.local, 0, address)
         return place.value
 
     def good(self, function: Function, parameter: Parameter) -> Any:
@@ -340,7 +328,7 @@ class MisuseDriver:
         if kind in self.handles:
             return self.handles[kind]
         if parameter.type == "const char *":
-            texts = {"get": b"there", "increment": function.name.encode(), "txn": b"{}", "watch": b"since=1"}
+            texts = {"get": b"there", "increment": function.name.encode(), "txn": b"{}"}
             texts["ttl"] = b"expires"
             return texts.get(function.name.rpartition("_")[2]) or GOOD_TEXTS[parameter.name]
         if parameter.type == "const void *":
@@ -461,11 +449,13 @@ def _print_case(text: str) -> None:
 
 
 def one_by_one(abuse: MisuseDriver) -> None:
-    """Every case of every function."""
+    """Every case of every function. The store's functions also get a node's own client."""
     last = ["raft_node_stop", "raft_client_stop", "raft_watch_stop"]
     order = sorted(abuse.raft.functions.values(), key=lambda function: function.name in last)
+    of_store = [function for function in order if function.name.removeprefix("raft_client_") in _STORE]
     count = 0
-    for function in order:
+    for client, function in [*product([abuse.local], of_store), *product([abuse.client], order)]:
+        abuse.handles["raft_client"] = client
         for name, arguments, wanted in cases(abuse, function):
             _print_case(f"{function.name}: {name}")
             if function.name == "raft_node_stop":
@@ -528,25 +518,25 @@ def wrong_order(abuse: MisuseDriver) -> None:
     """Calls functions too early, too late or twice."""
     raft, node = abuse.raft, abuse.node
     raft.ok("raft_node_start", node)
-    raft.ok("raft_node_set_text", node, b"started", b"twice", 30_000, None)
-    ours = [f for f in raft.functions.values() if f.name.removeprefix("raft_node_") in _STORE]
+    raft.write(node, b"started", b"twice")
+    ours = [f for f in raft.functions.values() if f.name.removeprefix("raft_client_") in _STORE]
     assert len(ours) == len(_STORE)
     never_started = raft.node(abuse.port, start=False)
     raft.ok("raft_node_stop", never_started, 0)
     raft.ok("raft_node_stop", node, 0)
     raft.ok("raft_node_stop", node, 0)
     for stopped in (never_started, node):
-        abuse.handles["raft_node"] = stopped
+        abuse.handles["raft_client"] = raft.made("raft_node_client", stopped)
         for function in ours:
             _print_case(f"{function.name}: not running")
             assert abuse.call(function, abuse.arguments(function)) == DOWN
     raft.ok("raft_node_start", never_started)
-    raft.ok("raft_node_set_text", never_started, b"k", b"v", 30_000, None)
+    raft.write(never_started, b"k", b"v")
     assert raft.raft_node_start(node) == STATUS["RAFT_LISTEN"], "the port is taken"
     assert str(abuse.port) in raft.message()
     raft.raft_node_free(never_started)
     raft.ok("raft_node_start", node)
-    raft.ok("raft_node_set_text", node, b"k", b"v", 30_000, None)
+    raft.write(node, b"k", b"v")
     raft.raft_node_free(node)
     _print_case("in order")
 
@@ -564,7 +554,7 @@ def fork(abuse: MisuseDriver) -> None:
         os._exit(code)
     _, status = os.waitpid(child, 0)
     assert status == 0, f"the child ended with {status}"
-    abuse.raft.ok("raft_node_set_text", abuse.node, b"parent", b"v", 30_000, None)
+    abuse.raft.write(abuse.node, b"parent", b"v")
     abuse.raft.ok("raft_client_set_text", abuse.client, b"parent", b"v", 30_000, None)
     abuse.raft.raft_client_free(abuse.client)
     abuse.raft.raft_node_free(abuse.node)
@@ -573,7 +563,8 @@ def fork(abuse: MisuseDriver) -> None:
 
 def _in_the_child(abuse: MisuseDriver) -> None:
     raft = abuse.raft
-    for function in raft.functions.values():
+    for client, function in product([abuse.local, abuse.client], raft.functions.values()):
+        abuse.handles["raft_client"] = client
         kinds = [p.type for p in function.parameters[:1]]
         is_bound = kinds in (["raft_node *"], ["raft_client *"], ["raft_queue *"])
         if function.result == "raft_status" and is_bound:
@@ -586,7 +577,7 @@ def _in_the_child(abuse: MisuseDriver) -> None:
     raft.ok("raft_client_set_text", own, b"child", b"v", 30_000, None)
     raft.raft_client_free(own)
     node = raft.node(abuse.port + 1)
-    raft.ok("raft_node_set_text", node, b"child", b"v", 30_000, None)
+    raft.write(node, b"child", b"v")
     raft.raft_node_free(node)
 
 

@@ -28,10 +28,6 @@ class Function:
     parameters: tuple[Parameter, ...]
     comment: str
 
-    @property
-    def is_superseded(self) -> bool:
-        return "Superseded by" in self.comment
-
 
 def functions(header: Path = HEADER) -> list[Function]:
     """All functions, in the header's order."""

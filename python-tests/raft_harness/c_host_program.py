@@ -23,7 +23,8 @@ REQUESTS = b"GET /api/get/large HTTP/1.1\r\nHost: x\r\n\r\n" * 50
 def server_side(raft: Library, port: int) -> None:
     """HTTP clients request large responses, and close or reset the connection while the node sends them."""
     node = raft.node(port)
-    raft.ok("raft_node_set", node, b"large", VALUE, len(VALUE), 30_000, None)
+    with raft.client_of(node) as local:
+        raft.ok("raft_client_set", local, b"large", VALUE, len(VALUE), 30_000, None)
     for n in range(60):
         with socket.create_connection(("127.0.0.1", port)) as asking:
             if n % 3 == 0:
@@ -31,7 +32,7 @@ def server_side(raft: Library, port: int) -> None:
             asking.sendall(REQUESTS)
             if n % 2:
                 asking.recv(1000)
-    raft.ok("raft_node_set_text", node, b"still", b"here", 30_000, None)
+    raft.write(node, b"still", b"here")
     raft.raft_node_free(node)
 
 
@@ -112,7 +113,8 @@ def leaks(raft: Library, port: int) -> None:
     def a_round() -> tuple[int, int]:
         node, client = raft.node(port), raft.client(port)
         raft.ok("raft_client_set_text", client, b"k", b"v", 30_000, None)
-        raft.raft_value_free(raft.made("raft_node_get", node, b"k", 0, 0))
+        with raft.client_of(node) as local:
+            raft.raft_value_free(raft.made("raft_client_get", local, b"k", 0, 0))
         if port % 2:
             raft.ok("raft_node_stop", node, 0)
         raft.raft_node_free(node)

@@ -10,7 +10,7 @@ from raft_py._kv import requests
 
 from raft_harness.c_header import constants
 from raft_harness.cluster import Cluster, Node
-from raft_harness.libraft import Library
+from raft_harness.libraft import SINCE_NOW, Library, key_range
 from raft_harness.process import build_directory
 from raft_harness.waiting import TIMEOUT
 
@@ -151,6 +151,7 @@ class CEmbeddedNode(EmbeddedNode):
         self.node = raft.made("raft_node_open", config)
         raft.raft_node_config_free(config)
         self.resources.callback(raft.raft_node_free, self.node)
+        self.local = self.resources.enter_context(raft.client_of(self.node))
         raft.ok("raft_node_start", self.node)
 
     def _apply(self, _user_data: int, commands: Any, count: int) -> None:
@@ -167,28 +168,32 @@ class CEmbeddedNode(EmbeddedNode):
         return ctypes.byref(self._result)
 
     def propose(self) -> str:
-        return self._code(self.raft.raft_node_propose(self.node, b"e", 1, 0, self._out("raft_value_free")))
+        return self._code(self.raft.raft_client_propose(self.local, b"e", 1, 0, self._out("raft_value_free")))
 
     def read(self, consistency: str) -> str:
         number = constants("raft_consistency")[f"RAFT_CONSISTENCY_{consistency.upper()}"]
-        return self._code(self.raft.raft_node_get(self.node, b"k", number, 0, self._out("raft_value_free")))
+        return self._code(
+            self.raft.raft_client_get(self.local, b"k", number, 0, self._out("raft_value_free"))
+        )
 
     def write(self) -> str:
-        return self._code(self.raft.raft_node_set_text(self.node, b"other", b"1", 0, None))
+        return self._code(self.raft.raft_client_set_text(self.local, b"other", b"1", 0, None))
 
     def keep_alive(self, lease: int) -> str:
-        return self._code(self.raft.raft_node_lease_keep(self.node, lease, 0))
+        return self._code(self.raft.raft_client_lease_keep(self.local, lease, 0))
 
     def is_ok(self) -> bool:
-        self.raft.ok("raft_node_explain", self.node, 0, self._out("raft_string_free"))
+        self.raft.ok("raft_client_explain", self.local, 0, self._out("raft_string_free"))
         return b'"ok":true' in ctypes.string_at(self._result)
 
     def watch(self) -> str:
         place = self._out("raft_watch_free")
         self._watch = self._result
-        return self._code(self.raft.raft_node_watch(self.node, b"prefix=quiet", 0, place))
+        return self._code(
+            self.raft.raft_client_watch_range(self.local, key_range(prefix=b"quiet"), SINCE_NOW, 0, place)
+        )
 
     def next_change(self) -> str:
         return self._code(
-            self.raft.raft_watch_next(self._watch, 1000 * TIMEOUT, self._out("raft_string_free"))
+            self.raft.raft_watch_next_changes(self._watch, 1000 * TIMEOUT, self._out("raft_result_free"))
         )

@@ -1,13 +1,15 @@
 """ctypes bindings for libraft.so, with the types from its header. Needs only the standard library."""
 
 import ctypes
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
 from raft_harness.c_header import Function, constants, functions
 
 STATUS = constants("raft_status")
+SINCE_NOW = 2**64 - 1
 SCALARS: dict[str, Any] = {
     "raft_status": ctypes.c_int32,
     "raft_kind": ctypes.c_int32,
@@ -35,7 +37,25 @@ class Event(ctypes.Structure):
         ("status", ctypes.c_int32),
         ("more", ctypes.c_bool),
         ("is_leader", ctypes.c_bool),
+        ("result", ctypes.c_void_p),
+        ("lock", ctypes.c_void_p),
     )
+
+
+class KeyRange(ctypes.Structure):
+    """raft_range."""
+
+    _fields_ = (
+        ("size", ctypes.c_size_t),
+        ("key", ctypes.c_char_p),
+        ("prefix", ctypes.c_char_p),
+        ("others", ctypes.c_uint64 * 5),
+    )
+
+
+def key_range(**fields: bytes) -> Any:
+    """A pointer to a raft_range with a `key` or a `prefix`."""
+    return ctypes.pointer(KeyRange(size=ctypes.sizeof(KeyRange), **fields))
 
 
 def ctype(text: str) -> Any:
@@ -92,6 +112,20 @@ class Library:
         if start:
             self.ok("raft_node_start", node)
         return node
+
+    @contextmanager
+    def client_of(self, node: int) -> Iterator[int]:
+        """A client that calls a node of this process."""
+        client = self.made("raft_node_client", node)
+        try:
+            yield client
+        finally:
+            self.raft_client_free(client)
+
+    def write(self, node: int, key: bytes, text: bytes) -> None:
+        """Sets a key through a node of this process."""
+        with self.client_of(node) as client:
+            self.ok("raft_client_set_text", client, key, text, 60_000, None)
 
     def client(self, port: int) -> int:
         """A client of one endpoint."""

@@ -16,13 +16,13 @@ from raft_harness.cli import raft_server
 from raft_harness.cluster import Node, if_reachable
 from raft_harness.namespaces import PORT, NamespaceCluster, NamespaceNode
 from raft_harness.process import server_binary
-from raft_harness.releases import server_of_0_6
+from raft_harness.releases import previous_server
 from raft_harness.tls import Certificates, TlsCluster, TlsNode
 from raft_harness.waiting import eventually
 
 # Three members, three spare hosts, and three for staging.
 HOSTS = 9
-PREVIOUS_CLUSTER_VERSION = 7
+PREVIOUS_CLUSTER_VERSION = 8
 TIMEOUT = 120
 
 
@@ -155,7 +155,7 @@ class OperatedCluster(TlsCluster):
         backup, restored = self.directory / "backup", self.directory / "restored"
         self.run_cli("backup", "--output", backup)
         self.run_cli("backup", "--verify", backup)
-        reader = server_of_0_6() if self.is_held else self.binary
+        reader = previous_server() if self.is_held else self.binary
         run(reader, "restore", backup, "restored", "127.0.0.1:1", "--data-dir", restored)
         shutil.rmtree(restored)
         backup.unlink()
@@ -302,7 +302,7 @@ class OperatedCluster(TlsCluster):
         self._deploy(server_binary(), "--max-cluster-version", str(PREVIOUS_CLUSTER_VERSION))
 
     def roll_back_and_upgrade(self) -> None:
-        self._deploy(server_of_0_6())
+        self._deploy(previous_server())
         self.upgrade_and_hold()
 
     def finalize(self) -> None:

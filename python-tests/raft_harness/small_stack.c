@@ -13,28 +13,29 @@
         }                                                             \
     } while (0)
 
-/* The calls that nodes and clients share. */
-#define USE(kind, handle)                                                                  \
-    do {                                                                                   \
-        const char *txn = "{\"if\":[{\"key\":\"a\",\"value\":[[1]]}],\"then\":[{\"delete\":{\"key\":\"a\"}}]}"; \
-        char *json = NULL;                                                                 \
-        raft_value *value = NULL;                                                          \
-        raft_lock *lock = NULL;                                                            \
-        raft_watch *watch = NULL;                                                          \
-        TRY(raft_##kind##_watch(handle, "key=a", TIMEOUT_MS, &watch));                     \
-        TRY(raft_##kind##_set_json(handle, "a", "[[1]]", TIMEOUT_MS, NULL));               \
-        TRY(raft_##kind##_get(handle, "a", RAFT_CONSISTENCY_DEFAULT, TIMEOUT_MS, &value)); \
-        raft_value_free(value);                                                            \
-        TRY(raft_##kind##_txn(handle, txn, TIMEOUT_MS, &json));                            \
-        raft_string_free(json);                                                            \
-        TRY(raft_watch_next(watch, TIMEOUT_MS, &json));                                    \
-        raft_string_free(json);                                                            \
-        raft_watch_free(watch);                                                            \
-        TRY(raft_##kind##_status(handle, TIMEOUT_MS, &json));                              \
-        raft_string_free(json);                                                            \
-        TRY(raft_##kind##_lock(handle, "job", 10000, TIMEOUT_MS, &lock));                  \
-        raft_lock_free(lock);                                                              \
-    } while (0)
+static void use(raft_client *client)
+{
+    const char *txn = "{\"if\":[{\"key\":\"a\",\"value\":[[1]]}],\"then\":[{\"delete\":{\"key\":\"a\"}}]}";
+    char *json = NULL;
+    raft_value *value = NULL;
+    raft_lock *lock = NULL;
+    raft_watch *watch = NULL;
+    raft_result *changes = NULL;
+    raft_range range = {.size = sizeof range, .key = "a"};
+    TRY(raft_client_watch_range(client, &range, RAFT_SINCE_NOW, TIMEOUT_MS, &watch));
+    TRY(raft_client_set_json(client, "a", "[[1]]", TIMEOUT_MS, NULL));
+    TRY(raft_client_get(client, "a", RAFT_CONSISTENCY_DEFAULT, TIMEOUT_MS, &value));
+    raft_value_free(value);
+    TRY(raft_client_txn(client, txn, TIMEOUT_MS, &json));
+    raft_string_free(json);
+    TRY(raft_watch_next_changes(watch, TIMEOUT_MS, &changes));
+    raft_result_free(changes);
+    raft_watch_free(watch);
+    TRY(raft_client_status(client, TIMEOUT_MS, &json));
+    raft_string_free(json);
+    TRY(raft_client_lock(client, "job", 10000, TIMEOUT_MS, &lock));
+    raft_lock_free(lock);
+}
 
 static void *work(void *port)
 {
@@ -48,11 +49,13 @@ static void *work(void *port)
     TRY(raft_node_config_set_peers(node_config, peers));
     TRY(raft_node_open(node_config, &node));
     TRY(raft_node_start(node));
-    USE(node, node);
+    TRY(raft_node_client(node, &client));
+    use(client);
+    raft_client_free(client);
     TRY(raft_client_config_new(&client_config));
     TRY(raft_client_config_set_endpoints(client_config, peers + sizeof "solo"));
     TRY(raft_client_open(client_config, &client));
-    USE(client, client);
+    use(client);
     raft_client_free(client);
     raft_client_config_free(client_config);
     raft_node_free(node);

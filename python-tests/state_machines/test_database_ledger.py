@@ -125,6 +125,7 @@ def test_a_restart_needs_only_the_log(make_cluster: MakeCluster, capsys: pytest.
 @pytest.mark.long
 @pytest.mark.deadline(4000)
 def test_an_upgrade_from_0_4_under_load(make_cluster: MakeCluster) -> None:
+    """All nodes stop, and then replay the log of 0.4.0 with this release."""
     cluster, old = make_cluster(kind=LedgerCluster), package_of_0_4()
     assert isinstance(cluster, LedgerCluster)
     first, second, third = cluster.ledgers
@@ -138,12 +139,7 @@ def test_an_upgrade_from_0_4_under_load(make_cluster: MakeCluster) -> None:
             _pay(client, paid, IN_A_COMMAND)
             paid += IN_A_COMMAND
 
-    def deploy(node: LedgerNode, package: Path | None, *, wipe: bool = False) -> None:
-        node.kill()
-        if wipe:
-            node.wipe()
-        node.package = package
-        node.start()
+    def lead(node: LedgerNode) -> None:
         node.caught_up()
         transfer = {"node_id": node.node_id}
         eventually(lambda: node.http.post("/api/transfer", transfer).ok(), f"{node} leads", 60)
@@ -153,13 +149,21 @@ def test_an_upgrade_from_0_4_under_load(make_cluster: MakeCluster) -> None:
     with RaftClient(cluster.endpoints.split(","), timeout=90) as client, ThreadPoolExecutor(1) as pool:
         loading = pool.submit(load)
         try:
-            for node, package in [(first, None), (first, old), (first, None), (second, None)]:
-                deploy(node, package)
+            lead(first)
             with pytest.raises(BadRequestError, match="not deterministic"):
                 client.propose({"call": "pay_anonymously", "args": [0]})
-            deploy(third, None)
+            lead(second)
+            for node in cluster.ledgers:
+                node.kill()
+                node.package = None
+            for node in cluster.ledgers:
+                node.start()
+            lead(third)
             eventually(lambda: all(node.status()["level"] >= 6 for node in cluster), "the level rises", 60)
-            deploy(first, None, wipe=True)
+            first.kill()
+            first.wipe()
+            first.start()
+            lead(first)
         finally:
             stop.set()
         loading.result()

@@ -45,7 +45,7 @@ static void apply(void *user_data, const raft_command *commands, size_t count)
             CHECK(raft_reply_write(commands[n].reply, NULL, 1) == RAFT_NULL_ARGUMENT);
         } else if (strcmp(text, "inside") == 0) {
             raft_value *none;
-            it->from_inside = raft_node_propose(it->node, "1", 1, 0, &none);
+            it->from_inside = THROUGH(it->node, raft_client_propose, "1", 1, 0, &none);
             CHECK(!none && raft_node_stop(it->node, 0) == RAFT_CONFLICT);
         } else if (strcmp(text, "sleep") == 0) {
             struct timespec moment = {1, 500000000};
@@ -155,7 +155,7 @@ static raft_node *start(const raft_state_machine *machine, const char *data)
 static void propose(raft_node *node, const char *command, const char *wanted)
 {
     raft_value *answer;
-    CHECK(raft_node_propose(node, command, strlen(command), 0, &answer) == RAFT_OK);
+    CHECK(THROUGH(node, raft_client_propose, command, strlen(command), 0, &answer) == RAFT_OK);
     CHECK(strcmp(raft_value_data(answer), wanted) == 0 && raft_value_kind(answer) == RAFT_KIND_BYTES);
     CHECK(raft_value_size(answer) == strlen(wanted) && raft_value_revision(answer) == 0);
     raft_value_free(answer);
@@ -290,13 +290,13 @@ static void calls(void)
     propose(node, "", "");
     propose(node, "inside", "");
     CHECK(it.from_inside == RAFT_CONFLICT);
-    CHECK(raft_node_query(node, "?", 1, RAFT_CONSISTENCY_DEFAULT, 0, &answer) == RAFT_OK);
+    CHECK(THROUGH(node, raft_client_query, "?", 1, RAFT_CONSISTENCY_DEFAULT, 0, &answer) == RAFT_OK);
     memcpy(&value, raft_value_data(answer) + 1, sizeof value);
     CHECK(raft_value_size(answer) == 1 + sizeof value && *raft_value_data(answer) == '?' && value == 5);
     raft_value_free(answer);
-    CHECK(raft_node_query(node, "who?", 4, RAFT_CONSISTENCY_DEFAULT, 0, &answer) == RAFT_BAD_REQUEST);
+    CHECK(THROUGH(node, raft_client_query, "who?", 4, RAFT_CONSISTENCY_DEFAULT, 0, &answer) == RAFT_BAD_REQUEST);
     CHECK(!answer && strstr(raft_last_error_message(), "there is nobody"));
-    CHECK(raft_node_set_text(node, "k", "v", 0, NULL) == RAFT_OK);
+    CHECK(THROUGH(node, raft_client_set_text, "k", "v", 0, NULL) == RAFT_OK);
 
     client = open_client(port);
     CHECK(raft_client_propose(client, "2", 1, TIMEOUT_MS, &answer) == RAFT_OK);
@@ -310,7 +310,7 @@ static void calls(void)
     /* The same handle, started again: it applies its log to the first state, with and without a snapshot. */
     CHECK(raft_node_stop(node, 0) == RAFT_OK && raft_node_start(node) == RAFT_OK);
     propose(node, "1", "now 8");
-    CHECK(raft_node_snapshot(node, 0, NULL, NULL, NULL) == RAFT_OK);
+    CHECK(THROUGH(node, raft_client_snapshot, 0, NULL, NULL, NULL) == RAFT_OK);
     CHECK(raft_node_stop(node, 0) == RAFT_OK && raft_node_start(node) == RAFT_OK);
     propose(node, "1", "now 9");
     CHECK(it.destroyed == 0);
@@ -340,19 +340,19 @@ static void several_objects(void)
     raft_node_config_free(config);
     CHECK(raft_node_start(node) == RAFT_OK);
     propose(node, "1", "now 1");
-    CHECK(raft_node_propose_on(node, "hits", "20", 2, 0, &answer) == RAFT_OK);
+    CHECK(THROUGH(node, raft_client_propose_on, "hits", "20", 2, 0, &answer) == RAFT_OK);
     CHECK(strcmp(raft_value_data(answer), "now 20") == 0);
     raft_value_free(answer);
     misses.node = node;
-    CHECK(raft_node_propose_on(node, "misses", "inside", 6, 0, &answer) == RAFT_OK);
+    CHECK(THROUGH(node, raft_client_propose_on, "misses", "inside", 6, 0, &answer) == RAFT_OK);
     CHECK(misses.from_inside == RAFT_CONFLICT);
     raft_value_free(answer);
-    CHECK(raft_node_propose_on(node, "others", "1", 1, 0, &answer) == RAFT_OTHER_STATE_MACHINE && !answer);
+    CHECK(THROUGH(node, raft_client_propose_on, "others", "1", 1, 0, &answer) == RAFT_OTHER_STATE_MACHINE && !answer);
     CHECK(strstr(raft_last_error_message(), "counter, hits, misses: this node has no object \"others\""));
 
-    CHECK(raft_node_snapshot(node, 0, NULL, NULL, NULL) == RAFT_OK);
+    CHECK(THROUGH(node, raft_client_snapshot, 0, NULL, NULL, NULL) == RAFT_OK);
     CHECK(raft_node_stop(node, 0) == RAFT_OK && raft_node_start(node) == RAFT_OK);
-    CHECK(raft_node_query_on(node, NULL, NULL, 0, RAFT_CONSISTENCY_DEFAULT, 0, &answer) == RAFT_OK);
+    CHECK(THROUGH(node, raft_client_query_on, NULL, NULL, 0, RAFT_CONSISTENCY_DEFAULT, 0, &answer) == RAFT_OK);
     memcpy(&value, raft_value_data(answer), sizeof value);
     CHECK(value == 1);
     raft_value_free(answer);
@@ -406,7 +406,7 @@ static void the_store(void)
     raft_value *answer;
     CHECK(raft_node_open(config, &node) == RAFT_OK && raft_node_start(node) == RAFT_OK);
     raft_node_config_free(config);
-    CHECK(raft_node_propose(node, "1", 1, 0, &answer) == RAFT_OTHER_STATE_MACHINE && !answer);
+    CHECK(THROUGH(node, raft_client_propose, "1", 1, 0, &answer) == RAFT_OTHER_STATE_MACHINE && !answer);
     CHECK(strstr(raft_last_error_message(), "use set, get and delete"));
     raft_node_free(node);
 }
@@ -419,10 +419,10 @@ static void an_error(const char *command, const char *why)
     raft_value *answer;
     char *json;
     propose(node, "1", "now 1");
-    CHECK(raft_node_propose(node, command, strlen(command), 0, &answer) != RAFT_OK && !answer);
-    CHECK(raft_node_status(node, 0, &json) == RAFT_OK && strstr(json, why));
+    CHECK(THROUGH(node, raft_client_propose, command, strlen(command), 0, &answer) != RAFT_OK && !answer);
+    CHECK(THROUGH(node, raft_client_status, 0, &json) == RAFT_OK && strstr(json, why));
     raft_string_free(json);
-    CHECK(raft_node_propose(node, "1", 1, 0, &answer) == RAFT_FAILED);
+    CHECK(THROUGH(node, raft_client_propose, "1", 1, 0, &answer) == RAFT_FAILED);
     CHECK(strstr(raft_last_error_message(), why));
     CHECK(raft_node_start(node) == RAFT_OK);
     propose(node, "2", "now 2");
@@ -442,25 +442,30 @@ static void a_long_callback(void)
     counter it;
     raft_state_machine machine = describe(&it);
     raft_node *node = start(&machine, NULL);
+    raft_client *client;
     long value;
+    CHECK(raft_node_client(node, &client) == RAFT_OK);
     propose(node, "5", "now 5");
-    CHECK(raft_node_propose_async(node, "sleep", 5, 0, ignore, NULL) == RAFT_OK);
+    CHECK(raft_client_propose_async(client, "sleep", 5, 0, ignore, NULL) == RAFT_OK);
     wait_for(&it.begun, 1);
     CHECK(raft_node_stop(node, 100) == RAFT_TIMEOUT);
     CHECK(raft_node_start(node) == RAFT_OK);
     propose(node, "1", "now 1");
-    CHECK(raft_node_propose_async(node, "sleep", 5, 0, ignore, NULL) == RAFT_OK);
+    CHECK(raft_client_propose_async(client, "sleep", 5, 0, ignore, NULL) == RAFT_OK);
     wait_for(&it.begun, 2);
     CHECK(raft_node_stop(node, 100) == RAFT_TIMEOUT);
     raft_node_free(node);
     value = it.value;
     CHECK(value == 2 && it.destroyed == 1);
+    raft_client_free(client);
 
     /* It must not free its own node. If it does, nothing hangs, and `destroy` comes after it. */
     machine = describe(&it);
     it.node = node = start(&machine, NULL);
-    CHECK(raft_node_propose_async(node, "free", 4, 0, ignore, NULL) == RAFT_OK);
+    CHECK(raft_node_client(node, &client) == RAFT_OK);
+    CHECK(raft_client_propose_async(client, "free", 4, 0, ignore, NULL) == RAFT_OK);
     wait_for(&it.destroyed, 1);
+    raft_client_free(client);
 }
 
 /* What the completion callbacks have seen. */
@@ -488,25 +493,30 @@ static void completions(void)
     counter it;
     raft_state_machine machine = describe(&it);
     raft_node *node = open_node(&machine, NULL);
+    raft_client *client;
     int n;
-    CHECK(raft_node_propose_async(node, "1", 1, 0, done, &answered) == RAFT_SHUTTING_DOWN);
+    CHECK(raft_node_client(node, &client) == RAFT_OK);
+    CHECK(raft_client_propose_async(client, "1", 1, 0, done, &answered) == RAFT_SHUTTING_DOWN);
     CHECK(raft_node_start(node) == RAFT_OK);
-    CHECK(raft_node_propose_async(node, "1", 1, 0, NULL, NULL) == RAFT_NULL_ARGUMENT);
-    CHECK(raft_node_query_async(node, "1", 1, 99, 0, done, &answered) == RAFT_BAD_REQUEST);
+    CHECK(raft_client_propose_async(client, "1", 1, 0, NULL, NULL) == RAFT_NULL_ARGUMENT);
+    CHECK(raft_client_query_async(client, "1", 1, 99, 0, done, &answered) == RAFT_BAD_REQUEST);
     propose(node, "0", "now 0");
     for (n = 0; n < CALLS; n++) {
-        CHECK(raft_node_propose_async(node, "1", 1, 0, done, &answered) == RAFT_OK);
-        CHECK(raft_node_query_async(node, "", 0, RAFT_CONSISTENCY_DEFAULT, 0, done, &answered) == RAFT_OK);
+        CHECK(raft_client_propose_async(client, "1", 1, 0, done, &answered) == RAFT_OK);
+        CHECK(raft_client_query_async(client, "", 0, RAFT_CONSISTENCY_DEFAULT, 0, done, &answered) == RAFT_OK);
     }
     wait_for(&answered, 10);
     raft_node_free(node);
+    raft_client_free(client);
     CHECK(answered + failed == 2 * CALLS && it.destroyed == 1);
 
     machine = describe(&it);
     node = start(&machine, NULL);
-    CHECK(raft_node_propose_async(node, "1", 1, 0, free_it, node) == RAFT_OK);
+    CHECK(raft_node_client(node, &client) == RAFT_OK);
+    CHECK(raft_client_propose_async(client, "1", 1, 0, free_it, node) == RAFT_OK);
     wait_for(&has_ended, 1);
     CHECK(it.destroyed == 1 && it.value == 1);
+    raft_client_free(client);
 }
 
 static void free_client(raft_status status, raft_value *answer, void *user_data)
@@ -561,10 +571,10 @@ static void a_failed_snapshot(void)
     raft_state_machine machine = describe(&it);
     raft_node *node = start(&machine, NULL);
     propose(node, "-1", "now -1");
-    CHECK(raft_node_snapshot(node, 0, NULL, NULL, NULL) == RAFT_CONFLICT);
+    CHECK(THROUGH(node, raft_client_snapshot, 0, NULL, NULL, NULL) == RAFT_CONFLICT);
     CHECK(strstr(raft_last_error_message(), "it is negative"));
     propose(node, "2", "now 1");
-    CHECK(raft_node_snapshot(node, 0, NULL, NULL, NULL) == RAFT_OK);
+    CHECK(THROUGH(node, raft_client_snapshot, 0, NULL, NULL, NULL) == RAFT_OK);
     raft_node_free(node);
 }
 

@@ -108,14 +108,14 @@ static void destroy(void *user_data)
 static void add(raft_node *node, const char *number)
 {
     raft_value *answer;
-    CHECK(raft_node_propose(node, number, strlen(number), TIMEOUT_MS, &answer) == RAFT_OK);
+    CHECK(THROUGH(node, raft_client_propose, number, strlen(number), TIMEOUT_MS, &answer) == RAFT_OK);
     raft_value_free(answer);
 }
 
 static void check_sum(raft_node *node, const char *wanted)
 {
     raft_value *answer;
-    CHECK(raft_node_query(node, "", 0, RAFT_CONSISTENCY_DEFAULT, TIMEOUT_MS, &answer) == RAFT_OK);
+    CHECK(THROUGH(node, raft_client_query, "", 0, RAFT_CONSISTENCY_DEFAULT, TIMEOUT_MS, &answer) == RAFT_OK);
     CHECK(strcmp(raft_value_data(answer), wanted) == 0);
     raft_value_free(answer);
 }
@@ -158,7 +158,7 @@ int main(int argc, char **argv)
     add(node, "1");
     add(node, "2");
     CHECK(pthread_create(&thread, NULL, during_the_copy, node) == 0);
-    CHECK(raft_node_snapshot(node, TIMEOUT_MS, &index, &bytes, &took_ms) == RAFT_OK);
+    CHECK(THROUGH(node, raft_client_snapshot, TIMEOUT_MS, &index, &bytes, &took_ms) == RAFT_OK);
     CHECK(pthread_join(thread, NULL) == 0);
     add(node, "100");
     CHECK(raft_node_stop(node, 0) == RAFT_OK && state.opened == 1 && state.closed == 1);

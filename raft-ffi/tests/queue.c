@@ -14,6 +14,8 @@
 
 #include "check.h"
 
+#define RANGE(...) (&(raft_range){.size = sizeof(raft_range), __VA_ARGS__})
+
 enum { PATIENCE_MS = 120000, MANY = 300 };
 
 /* Their addresses are the user data of calls. */
@@ -75,6 +77,16 @@ static raft_event expect_at(int line, const raft_queue *queue, raft_status statu
 }
 #define EXPECT(queue, status, text) expect_at(__LINE__, queue, status, text)
 
+/* Takes an event of a watch, with a change of this key. With NULL, it has no change. Frees its result. */
+static raft_event expect_change(const raft_queue *queue, const char *key)
+{
+    raft_event event = next(queue);
+    CHECK(event.status == RAFT_OK && event.result->count == (key ? 1 : 0));
+    CHECK(!key || !strcmp(event.result->entries[0]->key, key));
+    raft_result_free(event.result);
+    return event;
+}
+
 static void calls(raft_queue *queue)
 {
     CHECK(!raft_queue_set(queue, "k", RAFT_KIND_TEXT, "caf\xc3\xa9!", 5, &tags[0]));
@@ -93,7 +105,7 @@ static void calls(raft_queue *queue)
     const char *if_absent = "{\"key\":\"k\",\"value\":1,\"if\":{\"absent\":true}}";
     CHECK(!raft_queue_request(queue, "POST /api/set", if_absent, NULL));
     EXPECT(queue, RAFT_CONDITION_FAILED, "condition");
-    CHECK(strstr(raft_last_error_current(), "\"key\":\"k\""));
+    CHECK(!strcmp(raft_last_error_entry()->key, "k"));
     CHECK(!raft_queue_request(queue, "POST /api/delete", "{\"key\":\"k\"}", NULL));
     EXPECT(queue, RAFT_OK, "\"deleted\":true");
     CHECK(!raft_queue_get(queue, "k", NULL));
@@ -110,7 +122,7 @@ static void calls(raft_queue *queue)
     CHECK(raft_queue_set(queue, "k", RAFT_KIND_NONE, "", 0, NULL) == RAFT_BAD_REQUEST);
     CHECK(raft_queue_request(queue, "/api/txn", "{}", NULL) == RAFT_BAD_REQUEST);
     CHECK(raft_queue_request(queue, "GET /api/status", "{}", NULL) == RAFT_BAD_REQUEST);
-    CHECK(raft_queue_watch(queue, "nonsense=1", NULL) == RAFT_BAD_REQUEST);
+    CHECK(raft_queue_watch_range(queue, RANGE(.key = "a", .prefix = "a"), 0, NULL) == RAFT_BAD_REQUEST);
     raft_event none = {.size = sizeof none};
     CHECK(!raft_queue_next(queue, &none) && !is_readable(queue, 20));
 }
@@ -118,20 +130,20 @@ static void calls(raft_queue *queue)
 static void watches(raft_queue *queue, raft_node *node, bool is_of_node)
 {
     uint64_t revision;
-    CHECK(!raft_queue_watch(queue, "prefix=jobs/", &tags[0]));
-    CHECK(EXPECT(queue, RAFT_OK, "\"changes\":[]").more);
+    CHECK(!raft_queue_watch_range(queue, RANGE(.prefix = "jobs/"), RAFT_SINCE_NOW, &tags[0]));
+    CHECK(expect_change(queue, NULL).more);
     CHECK(!raft_queue_leadership(queue, &tags[1]));
     raft_event event = EXPECT(queue, RAFT_OK, "\"leader_id\":\"n\"");
     CHECK(event.more && event.user_data == &tags[1] && event.is_leader == is_of_node);
-    CHECK(!raft_queue_unwatch(queue, &tags[1]));
+    CHECK(!raft_queue_cancel(queue, &tags[1]));
     event = EXPECT(queue, RAFT_INTERRUPTED, "stopped");
     CHECK(!event.more && event.user_data == &tags[1]);
 
-    CHECK(!raft_node_set_text(node, "other", "", 0, NULL));
-    CHECK(!raft_node_set_text(node, "jobs/1", "", 0, &revision));
-    event = EXPECT(queue, RAFT_OK, "\"key\":\"jobs/1\"");
+    CHECK(!THROUGH(node, raft_client_set_text, "other", "", 0, NULL));
+    CHECK(!THROUGH(node, raft_client_set_text, "jobs/1", "", 0, &revision));
+    event = expect_change(queue, "jobs/1");
     CHECK(event.more && event.user_data == &tags[0] && event.revision == revision);
-    CHECK(!raft_queue_unwatch(queue, &tags[0]) && !EXPECT(queue, RAFT_INTERRUPTED, "stopped").more);
+    CHECK(!raft_queue_cancel(queue, &tags[0]) && !EXPECT(queue, RAFT_INTERRUPTED, "stopped").more);
 }
 
 /* Each answer starts the next call, so a lost edge would stop everything. */
@@ -200,7 +212,7 @@ static void descriptors(raft_node *node)
 {
     raft_queue *queue;
     close(0);
-    CHECK(!raft_node_queue(node, &queue));
+    CHECK(!THROUGH(node, raft_client_queue, &queue));
     int descriptor = raft_queue_fd(queue);
     CHECK(descriptor > 2 && fcntl(descriptor, F_GETFD) == FD_CLOEXEC);
     raft_queue_free(queue);
@@ -212,7 +224,7 @@ static void store(int port)
     raft_node *node = node_at(port, "", NULL);
     raft_client *client = client_of(port, PATIENCE_MS);
     raft_queue *queues[2];
-    CHECK(!raft_node_queue(node, &queues[0]) && !raft_client_queue(client, &queues[1]));
+    CHECK(!THROUGH(node, raft_client_queue, &queues[0]) && !raft_client_queue(client, &queues[1]));
     raft_client_free(client);
     CHECK(raft_queue_get(queues[0], "k", NULL) == RAFT_SHUTTING_DOWN && !raft_node_start(node));
     for (int n = 0; n < 2; n++) {
@@ -226,11 +238,12 @@ static void store(int port)
 
     /* It is freed with an unread value, a watch, and a call under way. */
     CHECK(!raft_queue_get(queues[1], "jobs/1", NULL) && is_readable(queues[1], PATIENCE_MS));
-    CHECK(!raft_queue_watch(queues[1], "", NULL));
+    CHECK(!raft_queue_watch_range(queues[1], RANGE(.prefix = ""), RAFT_SINCE_NOW, NULL));
     CHECK(!raft_queue_set(queues[1], "k", RAFT_KIND_TEXT, "", 0, NULL));
     raft_queue_free(queues[1]);
 
-    CHECK(!raft_queue_watch(queues[0], "prefix=jobs/", NULL) && EXPECT(queues[0], RAFT_OK, "revision").more);
+    CHECK(!raft_queue_watch_range(queues[0], RANGE(.prefix = "jobs/"), RAFT_SINCE_NOW, NULL));
+    CHECK(expect_change(queues[0], NULL).more);
     CHECK(!raft_node_stop(node, PATIENCE_MS) && !EXPECT(queues[0], RAFT_SHUTTING_DOWN, "shutting down").more);
     CHECK(!raft_node_start(node) && !raft_queue_get(queues[0], "jobs/1", NULL));
     EXPECT(queues[0], RAFT_NOT_FOUND, "jobs/1");
@@ -268,7 +281,7 @@ static void ends_without_a_leader(int port, int unused_port)
     raft_node *node = node_at(port, others, NULL);
     raft_client *client = client_of(port, PATIENCE_MS);
     raft_queue *queue;
-    CHECK(!raft_node_start(node) && !raft_node_queue(node, &queue));
+    CHECK(!raft_node_start(node) && !THROUGH(node, raft_client_queue, &queue));
     begin_many(queue);
     raft_queue_free(queue);
 
@@ -279,7 +292,7 @@ static void ends_without_a_leader(int port, int unused_port)
     CHECK(raft_client_queue(client, &queue) == RAFT_SHUTTING_DOWN && !queue);
     raft_client_free(client);
 
-    CHECK(!raft_node_queue(node, &queue));
+    CHECK(!THROUGH(node, raft_client_queue, &queue));
     begin_many(queue);
     raft_node_free(node);
     all_fail(queue);
@@ -328,7 +341,7 @@ static void state_machine(int port)
                                   .apply = echo, .query = repeat, .snapshot = nothing, .restore = repeat};
     raft_node *node = node_at(port, "", &machine);
     raft_client *client = client_of(port, PATIENCE_MS);
-    CHECK(!raft_node_queue(node, &queues[0]) && !raft_client_queue(client, &queues[1]));
+    CHECK(!THROUGH(node, raft_client_queue, &queues[0]) && !raft_client_queue(client, &queues[1]));
     CHECK(!raft_node_start(node));
     for (int n = 0; n < 2; n++) {
         CHECK(!raft_queue_propose(queues[n], NULL, "one", 3, NULL));

@@ -227,7 +227,6 @@ static void campaigns(void)
     raft_value *value;
     CHECK(!raft_client_election_leader(client, "lock", 0, &value) && IS(value, "null"));
     raft_value_free(value);
-    OK(raft_queue_unwatch(queue, &holder));
     OK(raft_lock_proclaim(lock, "new", 0));
     for (int n = 0; n < 8; n++)
         OK(raft_queue_campaign(queue, "lock", "v", TTL_MS, 0, &waiter));
