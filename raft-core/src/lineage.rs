@@ -46,7 +46,7 @@ impl TermStart {
     }
 }
 
-/// The starts of terms. Those that a server of an older release led are missing.
+/// The starts of terms. Those that a server with a lower level led are missing.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Terms(BTreeMap<Term, TermStart>);
 

@@ -35,8 +35,8 @@ enum StateStorage {
 }
 
 impl StateStorage {
-    /// Looks at the later callbacks only if it must: an older program may leave them uninitialised, even if
-    /// it is compiled with the current header.
+    /// Looks at the later callbacks only if it must: a program whose state is in memory may leave them
+    /// uninitialised.
     fn of(machine: &raft_state_machine) -> Result<StateStorage, CallError> {
         match (machine.snapshot, machine.restore) {
             (Some(snapshot), Some(restore)) => Ok(StateStorage::InMemory(snapshot, restore)),

@@ -32,7 +32,7 @@ pub extern "C" fn raft_version() -> *const c_char {
 }
 
 /// The version of the library as a number, such as 1002003 for "1.2.3": the RAFT_VERSION_NUMBER of its
-/// header. It is 0.3.0 or later: earlier versions lack this function.
+/// header.
 ///
 /// Threads: any, at any time.
 #[unsafe(no_mangle)]

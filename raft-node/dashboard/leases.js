@@ -107,14 +107,12 @@ export class Leases {
     await this.#poller.poll(async (signal) => this.#show(await this.#api.leases(this.#after, byId("lock-prefix").value, signal)));
   }
 
-  /** @param {{ leases: Lease[], locks: Lock[], more: boolean, more_locks?: boolean }} page */
+  /** @param {{ leases: Lease[], locks: Lock[], more: boolean, more_locks: boolean }} page */
   #show({ leases, locks, more, more_locks: hasMoreLocks }) {
-    // Nodes of release 0.4 list only the locks of one page of leases.
-    const isPaged = hasMoreLocks === undefined && (more || this.#after !== null);
     const prefix = byId("lock-prefix").value;
-    const isFiltered = isPaged || hasMoreLocks || prefix !== "";
+    const isFiltered = hasMoreLocks || prefix !== "";
     text(byId("no-locks"), isFiltered ? "No matching locks." : `No lock${visibility()} is held.`);
-    text(byId("locks-scope"), isPaged ? "Only for the leases on this page" : hasMoreLocks ? "There are more locks: filter by name" : "");
+    text(byId("locks-scope"), hasMoreLocks ? "There are more locks: filter by name" : "");
     fill(byId("lock-rows"), locks, () => locks.map(lockRow));
     // The remaining times are updated in place, so that links keep the keyboard focus.
     fill(byId("lease-rows"), leases.map((lease) => ({ ...lease, remaining_ms: 0 })), () => leases.map(leaseRow));

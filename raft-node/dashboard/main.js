@@ -43,7 +43,7 @@ const feed = new Feed({
     const now = Date.now();
     if (heardAt !== 0 && now - heardAt > OLD_MS) awakeSince = now;
     heardAt = now;
-    sentAt = event.now_us === undefined ? now : event.now_us / 1000;
+    sentAt = event.now_us / 1000;
     cut = false;
     login.done();
     if (followed !== null && event.served_by !== followed) history.add("follower", `The dashboard switched to ${event.served_by}`);

@@ -78,9 +78,9 @@ function follows(member, leader) {
   return (peer === undefined || peer.reachable) && member.status.leader_id === leader.id;
 }
 
-/** The objects beside the store. Older nodes name only the one that they run instead of it. */
+/** The objects beside the store. */
 export function objectsOf(status) {
-  return status?.objects ?? (status?.state_machine ? [status.state_machine] : []);
+  return status?.objects ?? [];
 }
 
 /** All that is wrong with a member: keys of AILMENTS, in their order. */

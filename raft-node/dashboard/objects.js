@@ -36,7 +36,7 @@ function replicaOf(name, { id, state, status, replicas }) {
   }
   const own = objectsOf(status).find((object) => object.name === name);
   if (own === undefined) return { member: id, health: "Missing", level: "warning", detail: "Its program does not have this object" };
-  // Older releases report neither the health nor the code.
+  // The health and the code come from a separate report, which may be missing.
   const listed = replicas?.objects.find((object) => object.name === name);
   const [health, level] = HEALTH[listed?.health] ?? ["Not reported", "unknown"];
   const supported = own.latest_version > own.version ? ` (supports ${own.latest_version})` : "";

@@ -11,7 +11,7 @@ export class Patches {
   /** By a member's address: the head that the stream sent last, its whole history, and those of its earlier runs. */
   #known = new Map();
 
-  /** Returns the whole event. Older nodes send it as it is, without histories. */
+  /** Returns the whole event. A stream without `?changes` sends it as it is, without histories. */
   take(name, data) {
     this.#frame = name === "changes" ? patched(this.#frame, data.patch) : { now_us: Date.now() * 1000, ...data };
     const members = this.#frame.members.map((member, at) => {

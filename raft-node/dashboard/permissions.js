@@ -5,8 +5,6 @@ import { attribute, byId, hidden, text } from "./dom.js";
 
 /** The delay before a failed request is retried. */
 const RETRY_MS = 2000;
-/** Nodes up to release 0.3 do not report permissions. */
-const UNRESTRICTED = { token: null, write: true, backup: true, manage: true };
 
 /**
  * @typedef {object} Allowed
@@ -44,8 +42,7 @@ export class Permissions {
       this.#show(await this.#api.permissions());
     } catch (error) {
       if (!(error instanceof Refused || error instanceof Unreachable)) throw error;
-      if (error.status === 404) this.#show(UNRESTRICTED);
-      else this.#dueAt = Date.now() + RETRY_MS;
+      this.#dueAt = Date.now() + RETRY_MS;
     }
   }
 

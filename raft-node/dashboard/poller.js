@@ -45,7 +45,7 @@ export class Poller {
     } catch (error) {
       if (request.signal.aborted) return;
       if (!(error instanceof Refused || error instanceof Unreachable)) throw error;
-      const reason = error.status === 404 ? "this node's release does not list them" : error.status < 500 ? error.detail : "the last request has failed";
+      const reason = error.status < 500 ? error.detail : "the last request has failed";
       text(problem, `The ${this.#name} cannot be updated: ${reason}`);
       this.#dueAt = Date.now() + POLL_MS;
     } finally {

@@ -19,7 +19,7 @@ function describe({ name, version, waiting }) {
   return `${name} (version ${version}${waiting > 0 ? `, ${number(waiting)} waiting` : ""})`;
 }
 
-/** Shows the store's size, and its use of each limit. Nodes up to release 0.5 report neither. */
+/** Shows the store's size, and its use of each limit. */
 function showQuota({ keys, quota }) {
   const use = (used, limit, format) => `${Math.floor((100 * used) / limit)}% of ${format(limit)}`;
   text(byId("fact-bytes"), quota ? bytes(quota.bytes) : "–");

@@ -8,7 +8,7 @@ const DURATION_PART = /(\d+(?:\.\d+)?)\s*(ms|min|[smhd])\s*/g;
 const MAX_TTL_MS = 10 * 366 * UNIT_MS.d;
 
 /**
- * @typedef {object} Expiry An existing lease, or the TTL for a new one. Nodes before 0.5 report only `lease`.
+ * @typedef {object} Expiry An existing lease, or the TTL for a new one.
  * @property {string} [lease]
  * @property {number} [ttlMs]
  * @property {number} [expiresAt] On the browser's clock.

@@ -85,7 +85,7 @@ def serve_raft_py(node_id: str, ports: list[int], is_database: bool = False, **s
     node.start()
 
     def call_in_batch(count: int) -> int:
-        batch = raft_py.Batch()  # Earlier releases run this script too, and cannot import it.
+        batch = raft_py.Batch()  # The baseline, 0.5.0, runs this script too, and lacks it.
         for _ in range(count):
             batch.add(counter.add)
         return len(batch.execute())

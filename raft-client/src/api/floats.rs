@@ -1,7 +1,7 @@
 //! Reads JSON with exact floats.
 //!
 //! serde_json may get the last bit of a float wrong. Its feature `float_roundtrip` would correct that for all
-//! commands, also for those that older releases have applied with the wrong bit. So a wrapper reads each
+//! commands, also for those in stored logs, which were applied with the wrong bit. So a wrapper reads each
 //! float again from its text.
 
 use std::cell::Cell;

@@ -12,8 +12,8 @@ pub const CLAIMS: &str = "/claims/";
 pub const ATTEMPTS: &str = "/attempts/";
 /// Has the value of a failed job.
 pub const FAILED: &str = "/failed/";
-/// Has the exception of a failed job, if both keys have the same revision. Clients before 0.7.0 retry a job,
-/// and let it fail again, without changing this key.
+/// Has the exception of a failed job, if both keys have the same revision. Stored queues can have stale ones:
+/// clients before 0.7.0 left the key unchanged when a job failed again.
 pub const ERRORS: &str = "/errors/";
 /// After the queue's name, the key that is incremented for each job.
 pub const LAST: &str = "/last";

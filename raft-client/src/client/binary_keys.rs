@@ -23,7 +23,7 @@ impl Client {
     /// Returns the first `limit` keys with a prefix, including those that are not UTF-8.
     ///
     /// # Errors
-    /// See [`ClientError`]. Release 0.1.0 responds with status 404.
+    /// See [`ClientError`].
     #[doc(hidden)]
     pub async fn binary_keys(&self, prefix: &str, limit: usize) -> Result<Vec<Bytes>, ClientError> {
         let prefix = encoded(prefix);

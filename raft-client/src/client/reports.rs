@@ -1,8 +1,8 @@
 //! Nodes' reports on themselves, as the client reads them.
 //!
 //! The node's own types of the same names (`raft_node::node`) are stricter. These have a default for each
-//! field, and texts for roles and codes: older nodes lack some fields, and newer ones may have other roles
-//! and codes.
+//! field, and texts for roles and codes: a node omits some fields, and one of a later release may have other
+//! roles and codes.
 
 use std::collections::BTreeMap;
 

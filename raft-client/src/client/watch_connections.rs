@@ -1,7 +1,7 @@
 //! The connections of watches to a node. They all belong to the background runtime.
 //!
 //! A single watch has a connection of its own. Further ones are streams of an HTTP/2 connection, unless the
-//! node or a proxy refuses the upgrade to it, as nodes before release 0.6.0 do.
+//! node or a proxy refuses the upgrade to it.
 
 use std::future::pending;
 use std::io;

@@ -138,8 +138,8 @@ impl LeaseState {
         lasts
     }
 
-    /// As [`LeaseState::rely`], but also returns false while too little time is left for a renewal. A lock that was
-    /// acquired then would be lost at once.
+    /// As [`LeaseState::rely`], but also returns false while too little time is left for a renewal. A lock
+    /// that was acquired then would be lost at once.
     #[doc(hidden)]
     pub fn rely_if_renewable(&self) -> bool {
         (self.is_relied_on() || self.left() >= self.ttl / 4) && self.rely()

@@ -64,8 +64,7 @@ pub enum Observation {
         /// The log index of the snapshot.
         index: crate::types::LogIndex,
     },
-    /// The log cannot grow until `Event::DiskHasSpace`. Supersedes `Event::DiskFull`, which has no typed
-    /// cause.
+    /// The log cannot grow until `Event::DiskHasSpace`. Unlike `Event::DiskFull`, it has a typed cause.
     DiskFault {
         /// The cause.
         fault: crate::disk::DiskFault,
@@ -317,7 +316,7 @@ mod tests {
     use super::*;
     use crate::message::Message;
 
-    /// `n2`, connected to the voters `n1` and, with the previous release, `n3`, and to the learner `n4`.
+    /// `n2`, connected to the voters `n1` and, at a lower level, `n3`, and to the learner `n4`.
     fn connected() -> Consensus {
         let learner = Member { role: MemberRole::Learner, ..Member::default() };
         let members = Configuration::new(["n1", "n2", "n3"].map(named)).with(&named("n4"), learner);

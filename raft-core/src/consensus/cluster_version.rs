@@ -4,7 +4,7 @@
 //! raises the level by appending an entry to the log, once every member has reported that it understands a
 //! higher level. The new level applies from that entry on. So a replay, and a member that joins later, know
 //! which level applied at each index. Until the entry is in the log, servers store and compare everything as
-//! the older releases do, so a member can still return to its old release.
+//! the lower level requires, so a member can still return to its old release.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -52,8 +52,7 @@ impl KnownLevels {
     }
 
     /// Returns the entries before the first one that the peer cannot read. Every member understood the level
-    /// when it was raised. Since then, a member may have returned to an older release, or may have joined
-    /// with one.
+    /// when it was raised. Since then, a member may have restarted or joined with a lower level.
     pub(super) fn readable(&self, peer: &NodeId, mut entries: Vec<Entry>) -> Vec<Entry> {
         if let Some(first) = entries.iter().position(|entry| !self.can_read_entry(peer, entry)) {
             entries.truncate(first);
@@ -69,7 +68,7 @@ impl KnownLevels {
     }
 
     /// Whether a peer can read this message. While the message waited for the disk, the peer may have
-    /// restarted with an older release.
+    /// restarted, and may now hold a lower version.
     #[inline]
     pub(crate) fn can_read(&self, peer: &NodeId, message: &Message) -> bool {
         match message {

@@ -373,7 +373,7 @@ mod tests {
 
     #[test]
     fn a_non_member_that_has_missed_the_committed_term_reports_nothing() {
-        // Below that level, a member of an older release may have the term's entries without its id.
+        // Below that level, a member that holds the version may have the term's entries without its id.
         for (level, is_ignored) in [(Level::FORK_DETECTION, true), (Level::RUNS, false)] {
             let members = Configuration::new(["n1", "n2", "n3"].map(named));
             let supported = Level::LATEST;

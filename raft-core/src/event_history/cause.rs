@@ -1,8 +1,7 @@
 //! Gives the reason of an event a type, so that readers of a history need not match message text.
 //!
-//! The released events carry their reason only as text. [`HistoryRecord::cause`] is the one place that
-//! classifies it, and the result is serialized beside the text. Histories of older nodes get their causes in
-//! the same way, because the CLI and the dashboard deserialize and serialize them again.
+//! Events carry their reason only as text, as nodes of 0.12.0 send and read it. [`HistoryRecord::cause`] is
+//! the one place that classifies it, and the result is serialized beside the text.
 
 use serde::{Serialize, Serializer};
 

@@ -15,7 +15,7 @@ use crate::types::LogIndex;
 const MAX_KEYS: usize = 100_000;
 
 /// Revisions that are this far apart may be from before and after a restore, which loses writes without a
-/// trace. Older releases did not mark a restored store as compacted.
+/// trace. The stored data of older releases does not mark a restored store as compacted.
 const RESTORE_GAP: u64 = 500_000_000;
 
 /// The deletions among the evicted changes.

@@ -179,8 +179,8 @@ impl StoredItem {
         Excerpt { start, length, revision, version: self.version, lease: self.lease }
     }
 
-    /// A hash of the item. Older releases know only key, value and revision, and have to get the same
-    /// hash for what they can store.
+    /// A hash of the item. Logs of the first level store digests of only key, value and revision, so the hash
+    /// of such an item must not change.
     pub(super) fn digest(&self) -> u64 {
         let (kind, data) = self.value();
         let key = hash::of_bytes(self.key());

@@ -21,7 +21,7 @@ impl Round {
         self.0 = self.number() | u64::from(id.0) << COUNTER_BITS;
     }
 
-    /// Older releases send none.
+    /// A peer that holds a lower version sends none.
     pub(crate) fn term_id(self) -> Option<TermId> {
         let id = (self.0 >> COUNTER_BITS) as u32;
         (id != 0).then_some(TermId(id))

@@ -136,8 +136,7 @@ pub(super) fn settle_entry(
     digest: u64,
 ) {
     chain.fold(entry, outcome, || digest);
-    // Every batch ends at such an index, so all servers evict the same responses. Older releases evict
-    // nothing.
+    // Every batch ends at such an index, so all servers evict the same responses. Lower levels evict nothing.
     if HashChain::is_digest_due(entry.index) && level >= Level::STATE_DIGESTS && !parts.run_independently() {
         sessions.evict_old_results();
     }

@@ -166,8 +166,8 @@ pub enum Action {
     },
     /// Write this batch to the disk.
     Disk(DiskBatch),
-    /// Carry out an operation in the background, without delaying any batch. [`Event::BackgroundDone`] reports its
-    /// outcome. There is only one at a time.
+    /// Carry out an operation in the background, without delaying any batch. [`Event::BackgroundDone`]
+    /// reports its outcome. There is only one at a time.
     Background {
         /// The operation's number.
         seq: BackgroundSeq,

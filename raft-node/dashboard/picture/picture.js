@@ -38,7 +38,7 @@ function frameOf(width, nodes) {
 /** The headline of a moment without an incident. */
 function calmHeadline({ scene, leaders }, moment) {
   if (scene.nodes.every(({ events }) => events === null)) {
-    return { title: "No event history is available", facts: ["Event history requires release 0.3 or later"] };
+    return { title: "No event history is available", facts: [] };
   }
   const at = moment ?? scene.now;
   const reign = leaders.findLast(({ from, until }) => from <= at && at < until);

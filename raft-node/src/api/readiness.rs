@@ -16,7 +16,7 @@ pub(crate) struct StatusReport {
     pub(crate) readiness: Readiness,
 }
 
-/// How far the node is with what follows a start or a deployment. Missing before release 0.7.0.
+/// How far the node is with what follows a start or a deployment.
 #[derive(Debug, Default, Serialize, ToSchema)]
 pub(crate) struct Readiness {
     /// Whether the node has caught up with a leader, the next two fields are true, no object is starting, and

@@ -12,7 +12,7 @@ pub(crate) type ObjectVersion = (String, u32);
 pub(crate) struct SupportedObjects {
     default_object: Option<ObjectVersion>,
     shared: Vec<ObjectVersion>,
-    /// The fingerprints of their code, by name. Only Python's objects have one, from release 0.6.0 on.
+    /// The fingerprints of their code, by name. Only Python's objects have one.
     codes: BTreeMap<String, u64>,
 }
 

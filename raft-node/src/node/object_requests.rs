@@ -465,7 +465,7 @@ impl Node {
         })
     }
 
-    /// Returns the error for a command of a store that old releases lack.
+    /// Returns the error for a command of the store, which a low level lacks beside a default object.
     pub(super) fn no_store(&self, obstacle: &str) -> RequestError {
         let name = self.objects().default_object().map_or("", RunningObject::name);
         let running =

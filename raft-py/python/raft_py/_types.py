@@ -270,7 +270,7 @@ class Status(_Status, total=False):
     """A log index at which this node's state differs from that of the others. Only present if that is why
     it failed."""
     readiness: Readiness
-    """Absent before release 0.7.0."""
+    """How far the node is with what follows a start or a deployment."""
     problems: list[Reason]
     """The problems that `explain` lists. Absent if the node is healthy."""
 

@@ -28,7 +28,7 @@ pub(super) async fn execute(
         CoordinationCommand::Txn { file, fail } => transact(store, &file, fail).await,
         CoordinationCommand::Lease { command } => leases::execute(store, command, options.output).await,
         CoordinationCommand::Lock { name, hold } => {
-            // Released programs read this text as the leader's value.
+            // Programs read this text as the leader's value.
             lock::hold(store, &name, process_name(), hold, options).await
         }
         CoordinationCommand::Elect { name, value, hold } => {

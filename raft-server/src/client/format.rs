@@ -206,7 +206,7 @@ pub(super) fn status(cluster: &ClusterStatus, is_one_cluster: bool, output: Outp
         OutputFormat::Json => {
             let entry = |NodeView { endpoint, status }: &NodeView| match status {
                 Ok(status) => {
-                    // The typed status has defaults for the fields that older nodes lack.
+                    // The typed status has defaults for the fields that a node omits.
                     let mut status = json!(status);
                     let sent = cluster.documents.get(endpoint).and_then(|document| document.as_object());
                     sent.into_iter().flatten().for_each(|(name, value)| status[name] = value.clone());

@@ -70,7 +70,7 @@ async fn lease_of(store: &Store, key: &str) -> Result<Option<LeaseId>, Failure> 
     match store.range(Range::new(key).keys_only()).await {
         Ok(found) => Ok(found.items.first().and_then(|item| item.lease)),
         Err(failure) if failure.code.is_transient() => Err(failure.into()),
-        // Release 0.1.0 has neither ranges nor leases.
+        // A cluster that is held at version 1 has neither ranges nor leases.
         Err(_) => Ok(None),
     }
 }

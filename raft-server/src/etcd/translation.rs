@@ -113,7 +113,7 @@ fn default_directory(name: &NodeId, is_bitnami: bool, warnings: &mut Vec<String>
     if !is_bitnami || !Path::new(BITNAMI_ROOT).is_dir() {
         return directory;
     }
-    // Release 0.6.0 ignored the volume.
+    // Release 0.6.0 stored its data outside the volume.
     if !directory.read_dir().is_ok_and(|mut entries| entries.next().is_some()) {
         return BITNAMI_DATA.into();
     }

@@ -125,7 +125,6 @@ fn only_members_with_an_older_release_are_reported_as_mixed() {
         for (node, release) in nodes.iter_mut().zip(releases) {
             node.version = release.into();
         }
-        report(&mut nodes[0], "mixed_releases", 1);
         nodes.push(Status { version: "9.0.0".into(), cluster_id: Some("other".into()), ..nodes[1].clone() });
         let problems = Observations::from_iter(&nodes).problems();
         problems.into_iter().map(|reason| format!("{}: {}", reason.code, reason.detail)).collect::<Vec<_>>()

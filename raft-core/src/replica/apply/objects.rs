@@ -21,8 +21,8 @@ impl Batch<'_> {
         if self.machine.run_independently() {
             return false;
         }
-        // Do what older releases do. Their sessions evict responses where a digest is due, and look at the
-        // response to a command when it is retried.
+        // Stored logs of lower levels must replay as they ran. Their sessions evict responses where a digest
+        // is due, and look at the response to a command when it is retried.
         let Payload::Command(command) = &entry.payload else { return true };
         let original = command.session.as_deref().and_then(|step| self.sessions.original_of(step));
         HashChain::is_digest_due(LogIndex(entry.index.0 - 1))

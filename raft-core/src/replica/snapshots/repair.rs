@@ -76,8 +76,8 @@ impl Replica {
         if !repair.replaced.is_empty() {
             return Err(format!(
                 "the replica of {first} still differs. If that node has restarted, retry. Otherwise, a read \
-                 changes the object, a command is not deterministic, a custom digest covers more than the \
-                 data, such as the mark that `save` stores, or the node runs a release before 0.8.0"
+                 changes the object, a command is not deterministic, or a custom digest covers more than \
+                 the data, such as the mark that `save` stores"
             ));
         }
         let term = self.consensus.term();

@@ -48,8 +48,8 @@ const EXACT_MARKER: u8 = 0x1c;
 /// A command whose answer gives an error is applied all the same. While snapshots are refused, the log grows,
 /// and the node names the field. An answer must not contain a `HashSet`, because nodes compare their answers.
 ///
-/// Until all members run release 0.3.0 or a later one, nodes apply commands as 0.2.0 does: a float in a
-/// command may change in its last digit, and a `HashMap` in an answer stops the nodes.
+/// While the cluster is held at a version from before release 0.3.0, a float in a command may change in its
+/// last digit, and a `HashMap` in an answer stops the nodes.
 ///
 /// Later code must read all earlier commands and snapshots: the log and the other nodes have them. So give
 /// new fields `#[serde(default)]`, and renamed ones an `alias`. A node that finds a command in its log that
@@ -174,8 +174,9 @@ pub(super) struct AppMachine<A> {
     changes: watch::Sender<()>,
     /// The version that the cluster runs, in tests without nodes. Nothing has checked the commands there.
     tested: Option<u32>,
-    /// Whether commands have exact floats, and answers have sorted keys. Older releases have neither, so this
-    /// begins at a level. The node does not repeat the level after a snapshot, which therefore contains this.
+    /// Whether commands have exact floats, and answers have sorted keys. Stored logs of lower levels have
+    /// neither, so this begins at a level. The node does not repeat the level after a snapshot, which
+    /// therefore contains this.
     is_exact: bool,
     /// The rest of the snapshot that is being taken.
     frozen: Option<Bytes>,

@@ -53,7 +53,7 @@ impl Driver {
 
     /// Publishes what etcd's API adds to the term. Clients refuse a term that is lower than an earlier one,
     /// as it is after a rollback. The revision bump that follows a rollback exceeds any number of lost terms.
-    /// Older releases report the real term, so this waits until no member can run one.
+    /// A peer that holds a lower version reports the real term, so this waits until the version has risen.
     pub(super) fn publish_etcd_term_offset(&self) {
         if self.replica.consensus().level() >= Level::ETCD_TERM_OFFSET
             && let Some(store) = self.replica.machine::<Store>()

@@ -7,7 +7,7 @@ use raft_core::encoding;
 use raft_core::message::Message;
 
 /// The version of the format, as sent in the handshake. Later releases keep it. They add features by the
-/// level that both sides understand, which is in a separate header that older releases ignore.
+/// level that both sides understand, which is in a separate header.
 pub(crate) const VERSION: u32 = 3;
 
 /// The longest message in bytes. It has more than enough for a batch of entries or an entry with the largest

@@ -7,10 +7,10 @@
 //! the caller, its incarnation, the intended receiver and the version of the format. A refusal gives a
 //! reason.
 //!
-//! Releases with the same format version can still differ. So each side sends its [`Level`] in a header that
-//! older releases ignore. A node refuses a peer whose level is below the cluster's, because that peer could
-//! not read the log. Each side also sends the number of its process (`endpoints::duplicate_process`), and
-//! the response reports what its sender knows about the members' disks.
+//! Releases with the same format version can still differ. So each side sends its [`Level`] in a header. A
+//! node refuses a peer whose level is below the cluster's, because that peer could not read the log. Each
+//! side also sends the number of its process (`endpoints::duplicate_process`), and the response reports what
+//! its sender knows about the members' disks.
 //!
 //! [`Level`]: raft_core::types::Level
 
@@ -71,9 +71,9 @@ pub(crate) mod header {
     /// The name of the sender's default object, a space, and the highest version that it supports. Missing
     /// if it has none. Also in the response.
     const MACHINE: &str = "raft-machine";
-    /// The same for each of the sender's shared objects, with commas. Older releases ignore it.
+    /// The same for each of the sender's shared objects, with commas.
     const OBJECTS: &str = "raft-objects";
-    /// The fingerprints of the code of all these objects. Older releases ignore it.
+    /// The fingerprints of the code of all these objects.
     const CODE: &str = "raft-code";
     /// The address at which others reach the caller.
     pub(crate) const ADDRESS: &str = "raft-address";
@@ -118,7 +118,7 @@ pub(crate) mod header {
         STANDARD.encode(encoding::append(report, Vec::new()))
     }
 
-    /// The report in a response. Releases before 0.6.0 send none.
+    /// The report in a response.
     pub(crate) fn report(headers: &HeaderMap) -> Option<DiskReport> {
         postcard::from_bytes(&STANDARD.decode(text(headers, REPORT)?).ok()?).ok()
     }

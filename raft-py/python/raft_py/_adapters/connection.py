@@ -30,7 +30,7 @@ _clients: dict[tuple[str, ...], RaftClient] = {}
 
 
 class EndpointError(BadRequestError, ConfigError):
-    """A location has no valid endpoints. Programs for 0.6.0 catch it as a BadRequestError."""
+    """A location has no valid endpoints. Programs can catch it as either of its base classes."""
 
 
 class Connection(Calls):

@@ -5,8 +5,7 @@ line of a message is its topic, which names the channel or group that it is for.
 
 An event loop keeps the group memberships of its channels in its own memory. So a new connection costs no
 write, and a process that crashes leaves nothing in the store. To change the groups of a channel in another
-event loop, the layer publishes a membership message, which that loop applies. Releases before 0.9.0 ignore
-membership messages, because no channel subscribes to their topics.
+event loop, the layer publishes a membership message, which that loop applies.
 """
 
 from __future__ import annotations

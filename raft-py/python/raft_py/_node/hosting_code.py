@@ -43,7 +43,7 @@ class CodeRecord(NamedTuple):
     code: Mapping[str, int]
     loaded: float
     is_fallback: bool = False
-    """The file has this as the sign of `loaded`, because 0.6.0 reads exactly three fields."""
+    """The file has this as the sign of `loaded`, because a process of 0.12.0 reads exactly three fields."""
 
     def has(self, code: Mapping[str, int]) -> bool:
         """Whether it has all these objects, with the same code."""

@@ -221,7 +221,7 @@ class Codec:
         return f"${name}"
 
     def _refuse(self, kind: type, attribute: str) -> None:
-        """Names an attribute that is not always encoded. Released programs have some, as caches."""
+        """Names an attribute that is not always encoded. Programs may use some as caches."""
         why = (
             f"the attribute {attribute}, which the dataclass {kind.__name__} does not declare. Arguments "
             "and results lack it, and so do snapshots if its type is unsupported: declare it as a field with "

@@ -3,7 +3,7 @@
 The state is the object's *attributes*, and its *extras*: its slots, the items of a built-in base class, and
 what a subclass adds to a battery (`added_attributes.py`).
 
-Programs of earlier releases keep locks and caches in slots and items. So those are omitted if their own type
+Programs may keep locks and caches in slots and items. So those are omitted if their own type
 is unsupported, or if they were unsupported after `__init__`. Otherwise an unsupported value fails the
 snapshot, as in an attribute, because the supported values beside it would be lost too.
 """

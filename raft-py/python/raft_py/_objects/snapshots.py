@@ -3,7 +3,7 @@
     [head, attributes of each object…, extras by object, deleted names by object]
 
 The extras exist only if an object has some, and the deleted names if there are some, or after the extras.
-0.6.0 reads the last element as the deleted names, and ignores the extras. With shared references, that list
+So the last element is the deleted names, as in stored snapshots. With shared references, that list
 is the value of `"state"` in an object that also has `"shared"` (`shared_references.py`).
 """
 

@@ -7,7 +7,7 @@ import re
 # Pragmas that only read: with any argument, and without one. Virtual tables use the latter.
 _DESCRIBING = re.compile(r"(table|index)_(x?info|list)|foreign_key_(list|check)|(integrity|quick)_check")
 _SETTINGS = ("data_version", "page_count", "page_size", "user_version")
-# These only read too, but can differ between nodes, and releases up to 0.5.0 refuse them.
+# These only read too, but can differ between nodes, and stored logs of 0.5.0 or earlier refuse them.
 _LOCAL_SETTINGS = re.compile(
     r"(collation|database|function|module|pragma)_list|(freelist|max_page)_count|(cache|mmap)_size|"
     r"(defer_)?foreign_keys|(journal|locking)_mode|(application_id|auto_vacuum|automatic_index|busy_timeout|"

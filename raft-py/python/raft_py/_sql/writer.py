@@ -46,7 +46,7 @@ class SqlRules:
     has_stamp = True
     """Whether statements can use time and randomness."""
     is_compared = False
-    """Whether every replica runs the command, and must see the same as those of earlier releases."""
+    """Whether every replica runs the command, and must see the same as when the stored log was written."""
     replays_blocks = False
     """Whether replicas replay `with db:` blocks from a record, which cannot describe their failure."""
 

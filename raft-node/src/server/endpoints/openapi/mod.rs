@@ -56,7 +56,7 @@ fn document() -> Bytes {
 fn describe() -> utoipa::openapi::OpenApi {
     let mut api = ApiInfo::openapi();
     let mut schemas = Vec::new();
-    // A field of the status, which the released type lacks.
+    // A field of the status, which the type `Status` lacks.
     refer::<Readiness>(&mut schemas);
     let mut paths = PathsBuilder::new();
     for route in ROUTES.iter() {
