@@ -121,6 +121,15 @@ def test_no_other_process_can_get_a_client(store: RaftNode | RaftClient) -> None
     assert copy.copy(client) is client
 
 
+def test_values_of_different_types_have_no_order(store: RaftNode | RaftClient) -> None:
+    value = Key("k").value
+    for stored in ("500", None, False):
+        store["k"] = stored
+        assert not store.txn([value < 100], [])
+        assert not store.txn([value > 100], [])
+        assert store.txn([value != 100], [])
+
+
 @pytest.mark.full
 def test_a_transaction_that_reads_too_much_says_so(store: RaftNode | RaftClient) -> None:
     keys = [f"big/{n}" for n in range(9)]

@@ -101,6 +101,10 @@ impl OnDisk for OnDiskMachine {
         }
     }
 
+    fn level_raised(&mut self, level: u32) {
+        Hosted::level_raised(&mut self.host, level);
+    }
+
     fn run_version(&mut self, version: u32) -> Result<(), String> {
         self.host.run_version(version)
     }

@@ -19,6 +19,7 @@ use crate::recorded_store::Executed;
 pub(crate) struct UpgradeIndexes {
     pub(crate) transactions: Option<LogIndex>,
     pub(crate) unique_ids: Option<LogIndex>,
+    pub(crate) typed_order: Option<LogIndex>,
 }
 
 /// A lease.
@@ -46,6 +47,8 @@ pub(crate) struct StoreModel {
     leases: BTreeMap<LeaseId, Lease>,
     /// Whether the cluster version allows transactions.
     has_transactions: bool,
+    /// Whether JSON values of different types have no order at the cluster version.
+    has_typed_order: bool,
     /// The lease in each result of the store's response to the current command. The store may generate any id
     /// that is new. Empty at the levels at which it must take the first free one.
     reported_leases: Vec<Option<LeaseId>>,
@@ -68,6 +71,7 @@ impl StoreModel {
     pub(crate) fn prepare(&mut self, next: &Executed, upgrades: UpgradeIndexes) {
         let is_after = |upgrade: Option<LogIndex>| upgrade.is_some_and(|index| index < next.index);
         self.has_transactions = is_after(upgrades.transactions);
+        self.has_typed_order = is_after(upgrades.typed_order);
         let lease_of = |result: &OperationResult| match result {
             OperationResult::Set { written, .. } => written.lease,
             _ => None,
@@ -265,6 +269,9 @@ impl StoreModel {
                 Operand::Version(than) => item.map_or(0, |item| item.version).cmp(than),
                 Operand::Lease(than) => item.and_then(|item| item.lease).map_or(0, |id| id.0).cmp(than),
                 Operand::Value(than) => match item.and_then(|item| item.value.as_ref()) {
+                    Some(value) if self.has_typed_order && have_different_types(value, than) => {
+                        return condition.is == Comparison::Not;
+                    }
                     Some(value) => value.compare(than),
                     None => return false,
                 },
@@ -396,6 +403,11 @@ impl ModifiedKeys {
         }
         Ok(())
     }
+}
+
+/// The only JSON values that clients use are numbers and strings.
+fn have_different_types(a: &Value, b: &Value) -> bool {
+    matches!((a, b), (Value::Json(a), Value::Json(b)) if a.starts_with(b"\"") != b.starts_with(b"\""))
 }
 
 fn key_of(key: &str) -> Bytes {

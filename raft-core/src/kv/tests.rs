@@ -18,6 +18,7 @@ mod lease_clock;
 mod lease_ids;
 mod lock_keys;
 mod requests;
+mod typed_order;
 mod work;
 
 fn store() -> Store {

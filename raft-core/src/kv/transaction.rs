@@ -10,8 +10,9 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::keys::Keys;
+use super::keys::{KeyValue, Keys};
 use super::operation::{Effect, Operation, OperationResult};
+use super::store::Store;
 use super::value::{Key, Value};
 
 /// Something that must hold for every selected key. For a number, a missing key counts as zero. A
@@ -50,7 +51,8 @@ pub enum Operand {
     Version(u64),
     /// Its lease; zero for none.
     Lease(u64),
-    /// Its value ([`Value::compare`]).
+    /// Its value ([`Value::compare`]). From [`Level::TYPED_ORDER`](crate::types::Level::TYPED_ORDER) on, a
+    /// JSON value is neither less nor greater than one of another type.
     Value(Value),
 }
 
@@ -146,4 +148,31 @@ pub struct TransactionResult {
     /// The results of the operations, in order. Those of a nested transaction follow its
     /// [`OperationResult::Transacted`].
     pub results: Vec<OperationResult>,
+}
+
+impl TransactionResult {
+    /// Returns the position of the first read that has no keys only because the earlier reads had reached
+    /// [`Store::PAGE_BYTES`]. Its page looks like that of a missing key, except for `more`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn first_omitted_read(&self) -> Option<usize> {
+        let mut bytes = 0;
+        for (position, result) in self.results.iter().enumerate() {
+            let OperationResult::Got(page) = result else { continue };
+            if bytes >= Store::PAGE_BYTES && page.more {
+                return Some(position);
+            }
+            bytes += page.items.iter().map(KeyValue::size).sum::<usize>();
+        }
+        None
+    }
+
+    /// Whether one of the operations that ran is a write.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_writes(&self) -> bool {
+        let is_read =
+            |result| matches!(result, &(OperationResult::Got(_) | OperationResult::Transacted { .. }));
+        !self.results.iter().all(is_read)
+    }
 }

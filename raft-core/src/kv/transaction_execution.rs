@@ -174,7 +174,7 @@ impl Store {
         for condition in &block.conditions {
             budget.search()?;
             let mut selected = self.select(&condition.keys).peekable();
-            if selected.peek().is_none() && !compares(None, condition) {
+            if selected.peek().is_none() && !compares(None, condition, self.has_typed_order) {
                 return Ok(false);
             }
             for stored in selected {
@@ -182,7 +182,7 @@ impl Store {
                     Operand::Value(value) => value.len().max(stored.len()),
                     _ => 0,
                 })?;
-                if !compares(Some(stored), condition) {
+                if !compares(Some(stored), condition, self.has_typed_order) {
                     return Ok(false);
                 }
             }
@@ -383,17 +383,20 @@ fn check_sizes(keys: u64, previous: usize) -> Result<(), Refusal> {
 }
 
 /// Whether a key meets a condition. A missing key has only zeros.
-fn compares(stored: Option<&StoredItem>, condition: &Condition) -> bool {
+fn compares(stored: Option<&StoredItem>, condition: &Condition, has_typed_order: bool) -> bool {
     let number = |of: fn(&StoredItem) -> u64| stored.map_or(0, of);
     let order = match &condition.operand {
         Operand::Revision(than) => number(|stored| stored.revision.0).cmp(than),
         Operand::Created(than) => number(|stored| stored.created.0).cmp(than),
         Operand::Version(than) => number(|stored| stored.version).cmp(than),
         Operand::Lease(than) => number(|stored| stored.lease.map_or(0, |lease| lease.0)).cmp(than),
-        Operand::Value(than) => match stored {
-            Some(stored) => stored.item().value.compare(than),
-            None => return false,
-        },
+        Operand::Value(than) => {
+            let Some(value) = stored.map(|stored| stored.item().value) else { return false };
+            if has_typed_order && value.differs_in_type(than) {
+                return condition.is == Comparison::Not;
+            }
+            value.compare(than)
+        }
     };
     match condition.is {
         Comparison::Equal => order.is_eq(),

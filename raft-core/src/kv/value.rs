@@ -8,7 +8,7 @@ use core::fmt;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::json_comparison;
+use super::json_comparison::{self, JsonType};
 use crate::types::LogIndex;
 
 /// A key: UTF-8, 1 byte to 4 KiB.
@@ -94,6 +94,11 @@ impl Value {
             (Value::Json(a), Value::Json(b)) => json_comparison::compare(a, b),
             (Value::Json(a) | Value::Bytes(a), Value::Json(b) | Value::Bytes(b)) => a.cmp(b),
         }
+    }
+
+    /// Whether both values are JSON, and have different types.
+    pub(super) fn differs_in_type(&self, other: &Value) -> bool {
+        matches!((self, other), (Value::Json(a), Value::Json(b)) if JsonType::of(a) != JsonType::of(b))
     }
 
     /// The integer in a JSON value, if it holds one.

@@ -19,13 +19,14 @@ const OBJECT_SEEDS_ONE_IN: u64 = 4;
 const NAMES: [&str; 3] = ["ledger", "users", "hits"];
 
 /// The releases from which a world with objects may upgrade.
-const OLD_RELEASES: [Level; 6] = [
+const OLD_RELEASES: [Level; 7] = [
     Level::FIRST,
     Level::TRANSACTIONS,
     Level::RIGHTS,
     Level::UNIQUE_IDS,
     Level::REVISION_BUMPS,
     Level::LEASE_CLOCK,
+    Level::STEPWISE_MIGRATIONS,
 ];
 
 /// An object of a world.

@@ -115,6 +115,7 @@ impl World {
         UpgradeIndexes {
             transactions: self.checks.raised_to(Level::TRANSACTIONS),
             unique_ids: self.checks.raised_to(Level::UNIQUE_IDS),
+            typed_order: self.checks.raised_to(Level::TYPED_ORDER),
         }
     }
 

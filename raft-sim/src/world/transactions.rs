@@ -151,7 +151,12 @@ fn condition(key: usize, known: Option<(u64, u64)>, rng: &mut SeededRng) -> Cond
         1 => Operand::Version(rng.between(1, 3)),
         _ => Operand::Value(Value::Json(Bytes::from(value.to_string()))),
     };
-    let is = if rng.one_in(8) { Comparison::Not } else { Comparison::Equal };
+    let (is, operand) = match rng.below(8) {
+        0 => (Comparison::Not, operand),
+        // A number is greater than a string only below `Level::TYPED_ORDER`.
+        1 => (Comparison::Greater, Operand::Value(Value::Json(Bytes::from_static(b"\"text\"")))),
+        _ => (Comparison::Equal, operand),
+    };
     Condition { keys: Keys::One(name), is, operand }
 }
 

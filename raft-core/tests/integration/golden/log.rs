@@ -219,8 +219,14 @@ fn changes_of_the_store() -> Vec<kv::Command> {
         otherwise: Vec::new(),
     };
     let lease = kv::LeaseId(7);
+    // A number is neither less nor greater than a string.
+    let greater = kv::Operand::Value(json("\"\""));
+    let greater =
+        kv::Condition { keys: kv::Keys::One(key("total")), is: kv::Comparison::Greater, operand: greater };
+    let ordered = |value| vec![set("ordered", value, kv::Attach::Nothing)];
     vec![
         kv::Command::Transact(kv::Transaction { blocks: vec![first, nested] }),
+        kv::Command::Transact(kv::Transaction::new(vec![greater], ordered("true"), ordered("false"))),
         kv::Command::Grant { lease: None, ttl_ms: 1000 },
         kv::Command::Grant { lease: Some(kv::LeaseId(8)), ttl_ms: 1000 },
         kv::Command::Revoke { lease: kv::LeaseId(8) },

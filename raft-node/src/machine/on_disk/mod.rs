@@ -192,6 +192,13 @@ pub trait OnDisk: Send + 'static {
         Ok(())
     }
 
+    /// As [`StateMachine::level_raised`]. The call may come before `open`, and does not come again for a
+    /// level that a snapshot includes.
+    #[doc(hidden)]
+    fn level_raised(&mut self, level: u32) {
+        let _ = level;
+    }
+
     /// A digest of the current state, as [`StateMachine::digest`]. It is called after each batch, so it must
     /// be fast. Without it or [`OnDisk::digest_of_copy`], only results are compared.
     fn digest(&self) -> u64 {

@@ -16,7 +16,7 @@ import contextlib
 import functools
 from base64 import b64decode, b64encode
 from collections.abc import Callable, Iterable
-from datetime import date, datetime, time, timedelta, timezone
+from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from enum import Enum, Flag
 from typing import Any, Optional
@@ -26,6 +26,7 @@ from raft_py import _native
 from raft_py._log import warn_in_background
 from raft_py._models import is_pydantic
 from raft_py._native import MAX_DEPTH, DecodeError
+from raft_py._objects import folds
 from raft_py._objects.class_registry import (
     ClassRegistry,
     SchemaMismatch,
@@ -60,21 +61,12 @@ class ClassMismatchError(DecodeError):
         """Which class does not match, and why. Unlike the message, this may differ between nodes."""
 
 
-def _check_time_zone(value: datetime | time, text: str) -> str:
-    if value.tzinfo is None or type(value.tzinfo) is timezone:
-        return text
-    raise TypeError(
-        f"has a time zone of the type {type(value.tzinfo).__name__}, whose rules may differ between "
-        "machines: convert it with .astimezone(timezone.utc)"
-    )
-
-
 # The types whose encoding is a string. A string is accepted only if it is the one that the type writes.
 _STRING_ENCODINGS: dict[type, tuple[str, Callable[[Any], str], Callable[[str], Any]]] = {
     bytes: ("$base64", lambda value: b64encode(value).decode(), functools.partial(b64decode, validate=True)),
-    datetime: ("$datetime", lambda value: _check_time_zone(value, value.isoformat()), datetime.fromisoformat),
+    datetime: ("$datetime", folds.write, functools.partial(folds.read, datetime)),
     date: ("$date", date.isoformat, date.fromisoformat),
-    time: ("$time", lambda value: _check_time_zone(value, value.isoformat()), time.fromisoformat),
+    time: ("$time", folds.write, functools.partial(folds.read, time)),
     Decimal: ("$decimal", str, Decimal),
     UUID: ("$uuid", str, UUID),
     float: ("$float", repr, float),  # JSON has no nan and no inf
@@ -104,12 +96,18 @@ class Codec:
         self.is_strict = False
         """Whether to refuse dataclasses with attributes that they do not declare."""
         self._undeclared = UndeclaredAttributes(self.convert, self.supports_type)
+        self.writes_folds = True
+        """Whether a `datetime` or `time` is encoded with its `fold`."""
+        self.reads_folds = True
+        """Whether such an encoding is valid."""
         self._classes = classes
         self._is_for_snapshots = is_for_snapshots
         self._list_decoders = dict(_LIST_DECODERS)
         self._converters: dict[type, Callable[[Any], Conversion | None]] = {
             **{kind: functools.partial(_convert_to_text, kind) for kind in _STRING_ENCODINGS},
             int: lambda value: None if abs(value) < _MAX_PLAIN_INT else _convert_to_text(int, value),
+            datetime: self._convert_time,
+            time: self._convert_time,
             timedelta: lambda it: ("$timedelta", [it.days, it.seconds, it.microseconds], False, None),
         }
 
@@ -179,6 +177,10 @@ class Codec:
         if converter is None:
             converter = self._converters[kind] = self._converter_of(kind)
         return converter(value)
+
+    def _convert_time(self, value: datetime | time) -> Conversion:
+        drops_fold = value.fold and not self.writes_folds
+        return _convert_to_text(type(value), value.replace(fold=0) if drops_fold else value)
 
     def _converter_of(self, kind: Any) -> Callable[[Any], Conversion]:
         tag = self._tag_of(kind)
@@ -270,7 +272,10 @@ class Codec:
         """Converts `{tag: content}` to the value that it means. The content is converted already."""
         try:
             if tag in _STRING_DECODERS:
-                return _read_text(tag, content)
+                value = _read_text(tag, content)
+                if not self.reads_folds and getattr(value, "fold", 0):
+                    raise ValueError
+                return value
             if tag in self._list_decoders:
                 return self._list_decoders[tag](_checked(content, list))
             kind = self._classes.find(tag[1:])

@@ -67,6 +67,8 @@ class MachineProtocol:
         classes = ClassRegistry(owners, types)
         self.codec = Codec(classes)
         """For commands, which every release must read alike."""
+        self.caller_codec = Codec(classes)
+        """As `codec`, but independent of the cluster version that a replica in this process has reached."""
         self.result_codec = CollectionsCodec(classes)
         self.state_codec = CollectionsCodec(classes, is_for_snapshots=True)
         self.owners = (*owners, *types)
@@ -76,6 +78,12 @@ class MachineProtocol:
         self.takes_batches = bool(owners) and not any(traits_of(owner).leader_stamps for owner in owners)
         """Whether one log entry can have several commands. An unknown object may not be written in Python."""
         self.takes_calls = any(map(is_replicated, owners))
+
+    def keep_folds(self, keeps: bool) -> None:
+        """Sets whether a replica accepts a `fold` in commands, and writes it in results and snapshots."""
+        self.codec.reads_folds = keeps
+        for codec in (self.codec, self.result_codec, self.state_codec):
+            codec.writes_folds = keeps
 
     def encode_command(self, command: Any) -> bytes:
         """Encodes a command. Releases without stamps ignore the additional key."""
@@ -87,8 +95,8 @@ class MachineProtocol:
                     '@replicated methods ignore "kwargs": use "named"', RuntimeWarning, stacklevel=3
                 )
             if self.stamps_calls and "stamp" not in command:
-                return with_stamp(self.codec.encode(command, "the command"))
-        return self.codec.encode(command, "the command")
+                return with_stamp(self.caller_codec.encode(command, "the command"))
+        return self.caller_codec.encode(command, "the command")
 
     def undeclared_error(self, error: BaseException, trace: str) -> bytes:
         """Encodes an exception that is not in `errors`, after its command was rolled back."""
@@ -137,9 +145,9 @@ class MachineProtocol:
 
     def _partial_exception(self, data: bytes) -> BaseException:
         result, _, details = data.partition(b"\n")
-        content = self.codec.decode(result[len(_ERROR) : -1])
+        content = self.caller_codec.decode(result[len(_ERROR) : -1])
         with contextlib.suppress(DecodeError):
-            content.update(self.codec.decode(details))
+            content.update(self.caller_codec.decode(details))
         name = content["type"]
         arguments = content["args"]
         kind = _imported(content.setdefault("module", "builtins"), name)
@@ -160,7 +168,7 @@ class MachineProtocol:
                 return self.result_codec.decode(data, is_state=True)
             if data.startswith(PARTIAL_ERROR):
                 raise self._partial_exception(data)
-            raise self._exception(self.codec.decode(data[len(_ERROR) : -1], is_state=True))
+            raise self._exception(self.caller_codec.decode(data[len(_ERROR) : -1], is_state=True))
         except DecodeError as error:
             raise ProtocolError(
                 f"the result cannot be read: {error}. A client needs state_machine=… or shared=… to "

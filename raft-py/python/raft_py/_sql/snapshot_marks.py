@@ -14,7 +14,7 @@ _MAX_MARKS = 16
 
 
 class SnapshotMarks:
-    """The saved marks, oldest first. Each consists of the node's mark, a log index and a version."""
+    """The saved marks, oldest first. Each begins with the node's mark and a log index."""
 
     def __init__(self, writer: Writer) -> None:
         """Reads the list. It is void unless it has the file's mark: earlier releases do not update it."""
@@ -40,7 +40,7 @@ class SnapshotMarks:
     def rewind(self, node_mark: str) -> int | None:
         """Forgets the marks after this one. Returns its log index, or None if it is unknown."""
         for position, saved in enumerate(self._saved):
-            mark, index, _version = saved.split()
+            mark, index, *_ = saved.split()
             if mark == node_mark:
                 del self._saved[position + 1 :]
                 return int(index)

@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 from raft_py._errors import ConfigError
+from raft_py._objects.folds import FOLD_LEVEL
 from raft_py._objects.on_disk import OnDisk, create_host
 from raft_py._objects.replicated import (
     Binding,
@@ -91,6 +92,7 @@ def open_database(database: _Database, *, version: int | None = None) -> Iterato
     with tempfile.TemporaryDirectory(prefix="raft-database-") as root, contextlib.closing(host):
         folder = Path(root, "current")
         folder.mkdir()
+        host.level_raised(FOLD_LEVEL)
         host.open(folder)
         with bound(database, _StandaloneBinding(host)):
             migrate(database, version)
