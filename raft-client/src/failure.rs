@@ -1,6 +1,7 @@
 //! The errors that programs get from nodes and clients, and that other languages translate. Each has a code
 //! for programs and a message for people, and says whether a write may have happened.
 
+use raft_core::kv::{Refusal, Store};
 use raft_core::types::InvalidNodeId;
 
 use crate::api::value::InvalidJson;
@@ -153,6 +154,20 @@ impl Failure {
                    threads run there: create a new one here. A program that becomes a daemon must start \
                    its node after that";
         Failure::new(FailureCode::Forked, why)
+    }
+
+    /// Creates the failure for a transaction whose result lacks a read, because the earlier ones have reached
+    /// the limit. After writes, `TooLarge` would claim that the call had no effect.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn omitted_read(has_written: bool) -> Failure {
+        if !has_written {
+            let refusal = Refusal::AnswerTooLong { most: Store::PAGE_BYTES as u64 };
+            return Failure::new(FailureCode::TooLarge, refusal.to_string());
+        }
+        let message = "the transaction was applied, but what it read is over 8 MiB: do not retry it, and \
+                       read fewer keys in one transaction";
+        Failure::new(FailureCode::OutcomeUnknown, message)
     }
 
     /// Whether a write with this failure may have happened, or may still happen.

@@ -253,6 +253,10 @@ impl Store {
     ///
     /// # Errors
     /// `LeaseNotFound` instead if its `otherwise` branch has writes, because that branch has not run either.
+    ///
+    /// `TooLarge` if a read could return none of its keys, because the earlier ones have returned 8 MiB. If
+    /// the transaction has also written, the code is `OutcomeUnknown`, and the message says that it was
+    /// applied.
     pub async fn txn(&self, txn: Txn) -> Result<TxnResponse, Failure> {
         let fences: Vec<_> = txn.conditions.iter().flat_map(|compare| compare.fences.clone()).collect();
         let is_fenced = !fences.is_empty();
@@ -267,6 +271,9 @@ impl Store {
             blocks.push(Block { conditions: fences, then, otherwise: Vec::new() });
         }
         let (result, revision) = self.backend.transact(Transaction { blocks }, self.options).await?;
+        if result.first_omitted_read().is_some() {
+            return Err(Failure::omitted_read(result.has_writes()));
+        }
         let succeeded = result.succeeded;
         let mut results = result.results;
         let lock_lost = matches!(results[..], [OperationResult::Transacted { succeeded: false, .. }, ..]);

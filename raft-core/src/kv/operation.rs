@@ -232,7 +232,11 @@ pub enum Refusal {
         most: u64,
     },
     /// The values to return would be too long.
-    #[error("the previous values are longer than {most} bytes together: do not ask for them")]
+    #[error(
+        "the result would be over {} MiB, so nothing was changed: read fewer keys in one transaction, or do \
+         not ask for previous values",
+        .most >> 20
+    )]
     AnswerTooLong {
         /// The maximum.
         most: u64,

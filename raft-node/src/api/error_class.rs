@@ -13,6 +13,8 @@ pub(crate) const LEVEL_TOO_LOW: &str = "level_too_low";
 const SEQUENCE_REUSED: &str = "sequence_reused";
 /// The reason for a key or sequence number that was used for another write.
 pub(crate) const COMMAND_DIFFERS: &str = "command_differs";
+/// The reason for a request whose result is too large, although the request itself is not.
+const RESULT_TOO_LARGE: &str = "result_too_large";
 
 /// What a program needs to know about an error.
 pub(crate) struct ErrorClass {
@@ -48,6 +50,9 @@ impl RequestError {
             RequestError::Invalid(_) => (FailureCode::BadRequest, None),
             RequestError::TooLarge { .. } => (FailureCode::TooLarge, None),
             RequestError::StoreFull { .. } => (FailureCode::TooLarge, Some(STORE_FULL)),
+            RequestError::Refused(refusal @ Refusal::AnswerTooLong { .. }) => {
+                (of_refusal(refusal), Some(RESULT_TOO_LARGE))
+            }
             RequestError::Refused(refusal) => (of_refusal(refusal), None),
             RequestError::ConditionFailed { .. } => (FailureCode::ConditionFailed, None),
             RequestError::Compacted { .. } => (FailureCode::Compacted, None),

@@ -143,6 +143,27 @@ async fn a_ttl_changes_without_the_value() {
 }
 
 #[tokio::test]
+async fn a_read_that_does_not_fit_into_the_result_fails_the_transaction() {
+    on_both(async |store, _| {
+        let keys: Vec<_> = (0..9).map(|n| format!("big/{n}")).collect();
+        for key in &keys {
+            store.txn(Txn::new().then(Op::set(key, Value::Bytes(vec![0; 1 << 20].into())))).await?;
+        }
+        let reads = keys.iter().map(|key| Op::get(key.as_str())).fold(Txn::new(), Txn::then);
+        assert_eq!(store.txn(reads.clone()).await.unwrap_err().code, TooLarge);
+
+        let applied = store.txn(reads.then(Op::increment("n", 1))).await.unwrap_err();
+        assert!(applied.maybe_happened() && applied.message.contains("was applied"), "{applied}");
+        assert_eq!(store.get_json("n").await?, Some(1));
+
+        let page = store.txn(Txn::new().then(Op::get(prefix("big/")))).await?.results;
+        assert!(matches!(&page[..], [OperationResult::Got(page)] if page.more && page.count == 8));
+        Ok(())
+    })
+    .await;
+}
+
+#[tokio::test]
 async fn transactions_keep_exact_values_and_binary_keys() {
     on_both(async |store, _| {
         let key = &b"\xff\0"[..];

@@ -71,9 +71,43 @@ async fn transact(store: &Store, source: &OsStr, must_succeed: bool) -> Result<(
         None => read_document(Path::new(source))?,
     };
     let response = store.request(Request::Post { path: "/api/txn", json: &json }).await?;
+    if let Some(failure) = omitted_read(&response) {
+        // The exit code for an unknown outcome would invite a retry.
+        return fail_with_json(OutputFormat::Json, response, Failure::general(failure));
+    }
     if must_succeed && !serde_json::from_str(&response).is_ok_and(|Response { succeeded }| succeeded) {
         let failure = Failure::general("a condition of the transaction does not hold");
         return fail_with_json(OutputFormat::Json, response, failure);
     }
     print(&format::line(response))
+}
+
+/// The result of a transaction or of one of its operations, as far as [`omitted_read`] needs it.
+#[derive(serde::Deserialize)]
+struct ResultOutline {
+    results: Option<Vec<ResultOutline>>,
+    /// Only a read has this field.
+    more: Option<bool>,
+    #[serde(default)]
+    items: Vec<serde::de::IgnoredAny>,
+}
+
+impl ResultOutline {
+    /// Whether the test holds for one of the operations, also in nested transactions.
+    fn any(&self, test: fn(&ResultOutline) -> bool) -> bool {
+        match &self.results {
+            Some(results) => results.iter().any(|result| result.any(test)),
+            None => test(self),
+        }
+    }
+}
+
+/// Returns the failure for a transaction's response that lacks a read because of its size.
+fn omitted_read(response: &str) -> Option<raft_node::Failure> {
+    if response.len() < raft_node::core::kv::Store::PAGE_BYTES {
+        return None;
+    }
+    let outline: ResultOutline = serde_json::from_str(response).ok()?;
+    let is_omitted = outline.any(|result| result.more == Some(true) && result.items.is_empty());
+    is_omitted.then(|| raft_node::Failure::omitted_read(outline.any(|result| result.more.is_none())))
 }

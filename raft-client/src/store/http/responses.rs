@@ -97,6 +97,9 @@ fn result(result: &Object<'_>, operation: &Operation, json: &[u8]) -> Result<Ope
             let previous = result.rows(result.get::<Option<Vec<_>>>("previous")?.unwrap_or_default())?;
             OperationResult::Deleted { count: result.get("count")?, previous }
         }
+        Operation::Get(_) if result.fields.contains_key("error") => {
+            OperationResult::Got(Page { more: true, ..Page::default() })
+        }
         Operation::Get(_) => OperationResult::Got(result.page()?),
         Operation::Increment { .. } => {
             OperationResult::Incremented { value: result.get("value")?, written: parse(json)? }

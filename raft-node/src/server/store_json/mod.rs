@@ -11,8 +11,10 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use raft_core::kv::{
-    Answer, Keys, Listing, ListingContent, Operation, OperationResult, Reply, Request, Transaction, Value,
+    Answer, Keys, Listing, ListingContent, Operation, OperationResult, Refusal, Reply, Request, Store,
+    Transaction, TransactionResult, Value,
 };
+use raft_core::types::LogIndex;
 
 use crate::api::error::RequestError;
 use crate::node::{Node, ReadOptions, WatchRequest, WriteOptions};
@@ -28,7 +30,7 @@ pub(crate) async fn transact(
     options: WriteOptions,
 ) -> Result<Vec<u8>, RequestError> {
     let (result, revision) = node.transact_parsed(request::transaction(body)?, options).await?;
-    Ok(response::transacted(&result, revision))
+    transaction_response(&result, revision)
 }
 
 /// `POST /api/txn?consistency=stale`.
@@ -45,10 +47,19 @@ pub(crate) async fn read_stale(
     node.check_can_forward()?;
     let found = node.execute(&request, options, WriteOptions::default()).await?;
     match found.reply {
-        Reply::Answer(Answer::Transacted(result)) => Ok(response::transacted(&result, found.revision)),
+        Reply::Answer(Answer::Transacted(result)) => transaction_response(&result, found.revision),
         Reply::Answer(Answer::Refused(refusal)) => Err(RequestError::Refused(refusal)),
         _ => Err(wrong("the transaction has an invalid key or block")),
     }
+}
+
+/// Fails if a read was omitted. After writes, only that read's result has the error: a status other than 200
+/// would make clients and proxies retry them.
+fn transaction_response(result: &TransactionResult, revision: LogIndex) -> Result<Vec<u8>, RequestError> {
+    if result.first_omitted_read().is_some() && !result.has_writes() {
+        return Err(Refusal::AnswerTooLong { most: Store::PAGE_BYTES as u64 }.into());
+    }
+    Ok(response::transacted(result, revision))
 }
 
 /// Runs one operation if its conditions hold. Otherwise the error has the key as it is.

@@ -1,7 +1,9 @@
 //! Writes the results of transactions and listings.
 
+use std::iter::Enumerate;
 use std::slice::Iter;
 
+use raft_client::Failure;
 use raft_core::kv::{KeyValue, Keys, OperationResult, Page, TransactionResult};
 use raft_core::types::LogIndex;
 use serde::Serialize;
@@ -85,11 +87,19 @@ impl Document {
 
     /// Writes the next `count` results, and closes their list. Those of a nested transaction follow it in
     /// `results`. The depth is that of the request, which is limited.
-    fn results(&mut self, results: &mut Iter<'_, OperationResult>, count: usize, revision: LogIndex) {
+    fn results(&mut self, results: &mut Results<'_>, count: usize, revision: LogIndex) {
         for _ in 0..count {
-            let Some(result) = results.next() else { break };
+            let Some((position, result)) = results.remaining.next() else { break };
             self.next().push(b'{');
-            self.result(result, revision);
+            let is_full = results.first_omitted.is_some_and(|first| position >= first);
+            match result {
+                // Without `items` and `count`, no client can take it for a missing key.
+                OperationResult::Got(Page { more: true, .. }) if is_full => {
+                    self.field("error", Failure::omitted_read(true).message);
+                    self.field("more", true);
+                }
+                result => self.result(result, revision),
+            }
             if let OperationResult::Transacted { operations, .. } = result {
                 self.results(results, *operations as usize, revision);
             }
@@ -104,15 +114,20 @@ impl Document {
     }
 }
 
+/// The results of a transaction that are not written yet, with their positions.
+struct Results<'a> {
+    remaining: Enumerate<Iter<'a, OperationResult>>,
+    first_omitted: Option<usize>,
+}
+
 /// The result of a transaction, with those of nested ones inside.
-pub(super) fn transacted(
-    TransactionResult { succeeded, results }: &TransactionResult,
-    revision: LogIndex,
-) -> Vec<u8> {
+pub(super) fn transacted(result: &TransactionResult, revision: LogIndex) -> Vec<u8> {
+    let remaining = result.results.iter().enumerate();
+    let mut results = Results { remaining, first_omitted: result.first_omitted_read() };
     let mut out = Document::new();
-    out.field("succeeded", succeeded);
+    out.field("succeeded", result.succeeded);
     out.name("results").push(b'[');
-    out.results(&mut results.iter(), results.len(), revision);
+    out.results(&mut results, result.results.len(), revision);
     out.field("revision", revision);
     out.finish()
 }

@@ -8,7 +8,7 @@ from __future__ import annotations
 import json
 import math
 from base64 import b64decode, b64encode
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, Union
 from urllib.parse import quote
@@ -509,13 +509,22 @@ def first_match(branches: Iterable[tuple[list[Condition], list[Operation]]]) -> 
 
 def _check_complete(results: list[dict[str, Any]]) -> None:
     """Rejects a response without all keys that the transaction was to read."""
-    if any(result.get("more") for result in results):
-        has_written = any("items" not in result for result in results)
+    if any(result.get("more") for result in _flattened(results)):
+        has_written = any("more" not in result for result in _flattened(results))
         done = "the transaction was applied, but what it" if has_written else "what the transaction"
         raise TooLargeError(
             f"{done} read is over 8 MiB: read fewer keys in one transaction",
             maybe_happened=has_written,
         )
+
+
+def _flattened(results: list[dict[str, Any]]) -> Iterator[dict[str, Any]]:
+    """Replaces each nested transaction by the results of its operations."""
+    for result in results:
+        if "results" in result:
+            yield from _flattened(result["results"])
+        else:
+            yield result
 
 
 def _listed(parts: Iterable[T], kind: type[T]) -> list[T]:

@@ -59,26 +59,20 @@ pub(super) async fn read(store: &Store, records: &[Record]) -> Result<Vec<Option
         let batch: Vec<usize> = pending.drain(..count).collect();
         let reads = batch.iter().map(|index| Op::get(&records[*index].key[..]));
         let results = match store.txn(reads.fold(Txn::new(), Txn::then)).await {
-            // The node's limit on requests is below the default.
+            // The values are too large for one result, or the node's limit on requests is below the default.
             Err(failure) if failure.code == raft_node::FailureCode::TooLarge && count > 1 => {
-                max_bytes /= 2;
+                max_bytes = max_bytes.min(bytes) / 2;
                 pending.extend(batch);
                 continue;
             }
             response => response?.results,
         };
-        for (position, (index, result)) in batch.into_iter().zip(results).enumerate() {
-            let record = &records[index];
-            let item = match result {
-                OperationResult::Got(mut page) if !page.more => page.items.pop(),
-                // The response was full. Reading its first key alone ensures progress.
-                _ if position == 0 => store.entry(&record.key).await?,
-                _ => {
-                    pending.push_back(index);
-                    continue;
-                }
-            };
-            current[index] = item.map(|item| CurrentKey::of(&item, record));
+        // The next values may be smaller.
+        max_bytes = BATCH_BYTES.min(max_bytes + max_bytes / 4 + OPERATION_BYTES);
+        for (index, result) in batch.into_iter().zip(results) {
+            if let OperationResult::Got(page) = result {
+                current[index] = page.items.first().map(|item| CurrentKey::of(item, &records[index]));
+            }
         }
     }
     Ok(current)
