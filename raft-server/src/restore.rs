@@ -22,9 +22,8 @@ use crate::start_advice::{listen_host, security_advice, start_command};
 #[derive(Debug, Args)]
 #[command(after_help = "\
 The new cluster has the state of the backup, one member, and a new id.
-Stop all old nodes, and restore the backup on one node only. Start that node once
-with only itself in --peers. Then restart it with the usual --peers, and start the
-other members on empty directories: they get the state from it.
+Stop all old nodes, and restore the backup on one node only. Then start all nodes
+with the usual --peers, the others on empty directories: they get the state from it.
 
 A file snapshot-… from a node's data directory is a backup too; its name has its
 log index. You can copy it while the node runs.
@@ -71,7 +70,7 @@ pub(crate) fn run(args: &RestoreArgs) -> Result<(), Failure> {
     let start = match objects.is_empty() {
         true => {
             let command = start_command(node_id, address, &format!("{node_id}={address}"), &directory);
-            format!("Start {node_id} once alone: {command}")
+            format!("To run {node_id} alone: {command}")
         }
         false => program_advice(node_id, address, &directory, &objects),
     };
@@ -79,8 +78,7 @@ pub(crate) fn run(args: &RestoreArgs) -> Result<(), Failure> {
         OutputFormat::Text => format!(
             "Made {}, the data directory of {node_id} in the new cluster {cluster_id}, with the state of \
              cluster {from} at index {}, hash {state_hash}.\n{OLD_NODES_WARNING}\n{start}\n{}\
-             Once it is ready, restart it with the usual peers, which list all members.\n\
-             Then start the other members with the same peers, on empty data directories.\n\
+             Or start all members with the usual peers, the others on empty data directories.\n\
              {REVOKED_TOKENS_WARNING}",
             directory.display(),
             at.index,
@@ -120,7 +118,7 @@ fn program_advice(node_id: &NodeId, address: &str, directory: &Path, objects: &[
     }
     let names: Vec<&str> = objects.iter().map(Address::name).collect();
     format!(
-        "It has custom state machines ({}), so start your own program once with these settings, in which \
+        "It has custom state machines ({}), so start your own program with these settings, in which \
          {node_id} is alone. In Python:\n  RaftNode({}).start()",
         names.join(", "),
         arguments.join(", ")

@@ -68,8 +68,8 @@ pub(crate) fn security_advice<'a>(addresses: impl IntoIterator<Item = &'a String
 /// it would bootstrap another cluster if its disk was lost.
 pub(crate) fn join_advice(node_id: &NodeId, address: &str) -> String {
     format!(
-        "Start the other members on empty directories with --join {address}.\nOnce they have joined, start \
-         {node_id} with --join and the address of one of them, no longer with --peers.\n"
+        "Start the other members on empty directories with --join {address}.\nThen restart {node_id} with \
+         --join and their addresses, instead of --peers. They vote only after that.\n"
     )
 }
 

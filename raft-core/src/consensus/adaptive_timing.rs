@@ -77,6 +77,9 @@ pub enum Observation {
     /// An attempt to connect has failed. It is enough to report the first failure at each address.
     #[doc(hidden)]
     DialFailed { peer: NodeId, address: String },
+    /// A peer's cluster was recovered from another one. Its `Handshake` follows.
+    #[doc(hidden)]
+    Recovered { peer: NodeId, disk: crate::types::Incarnation, from: crate::types::ClusterId },
 }
 
 /// Recent round trips, syncs and stalls.
@@ -223,6 +226,7 @@ impl Consensus {
                 self.handle_disk_report(&peer, address, &report)
             }
             Observation::DialFailed { peer, address } => self.handshakes.failed(peer, address),
+            Observation::Recovered { peer, disk, from } => self.handshakes.note_successor(peer, disk, from),
         }
     }
 

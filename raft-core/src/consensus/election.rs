@@ -153,7 +153,8 @@ impl Consensus {
 
     fn count_votes(&mut self) {
         let (RoleState::PreCandidate(votes) | RoleState::Candidate(votes)) = &self.role else { return };
-        if !self.configuration().has_majority(|id| votes.granted.contains(id)) {
+        let has_majority = self.configuration().has_majority(|id| votes.granted.contains(id));
+        if !has_majority || self.awaited_peers().next().is_some() {
             return;
         }
         let transfer = votes.transfer;

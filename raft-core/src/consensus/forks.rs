@@ -74,7 +74,7 @@ impl fmt::Display for Fork {
             "its log, committed up to index {committed}, has forked from that of {peer} after a \
              disk rollback, and may have acknowledged writes that the cluster has lost. Move its data \
              directory aside, and start it again with --join: it gets the cluster's data. To read the lost \
-             writes, run raft-server recover on the old directory alone"
+             writes, run raft-server recover --force on the old directory alone"
         )
     }
 }
@@ -119,9 +119,17 @@ impl Consensus {
     }
 
     /// Whether a peer's last lineage names another cluster than this server's.
-    pub(super) fn is_of_other_cluster(&self, peer: &NodeId) -> bool {
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_of_other_cluster(&self, peer: &NodeId) -> bool {
         let theirs = self.lineages.peers.get(peer).map(|(theirs, _)| theirs);
         theirs.is_some_and(|theirs| theirs.cluster_id.is_some() && !self.may_be_of_this_cluster(theirs))
+    }
+
+    /// Whether a peer's last lineage shows that it has a log.
+    pub(super) fn has_reported_data(&self, peer: &NodeId) -> bool {
+        let theirs = self.lineages.peers.get(peer).map(|(theirs, _)| theirs);
+        theirs.is_some_and(|theirs| theirs.cluster_id.is_some() || theirs.terms.latest().is_some())
     }
 
     /// Whether a peer has sent a lineage that can be of this cluster. A peer that has not applied its first

@@ -6,6 +6,10 @@
 //! nor votes until it has tried to connect to every voter, or follows a leader. A sole voter tries its peer
 //! list instead.
 //!
+//! A voter's address may also lead to a cluster that was recovered from this one. A server that has just
+//! started then takes no part in elections, until another disk responds there. It does not resume when the
+//! connection ends, because the recovered server may only be restarting. A running quorum is never stopped.
+//!
 //! A closed port costs no time, and a host without power one connection timeout.
 
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -15,7 +19,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Consensus, RoleState};
 use crate::rollback_detection::DiskRecords;
-use crate::types::{Incarnation, Level, NodeId};
+use crate::types::{ClusterId, Incarnation, Level, NodeId};
 
 /// What a server knows about its own disk and those of the members.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -38,9 +42,19 @@ pub(super) struct Handshakes {
     responded: BTreeMap<NodeId, Option<(String, Incarnation)>>,
     /// The addresses at which an attempt has failed, before the first leader.
     failed: BTreeSet<(NodeId, String)>,
+    /// The peers whose cluster was recovered from another one, with their disk and that cluster.
+    successors: BTreeMap<NodeId, (Incarnation, ClusterId)>,
 }
 
 impl Handshakes {
+    pub(super) fn are_reported(&self) -> bool {
+        self.are_reported
+    }
+
+    pub(super) fn note_successor(&mut self, peer: NodeId, disk: Incarnation, of: ClusterId) {
+        self.successors.insert(peer, (disk, of));
+    }
+
     pub(super) fn failed(&mut self, peer: NodeId, address: String) {
         if !self.has_had_leader {
             self.failed.insert((peer, address));
@@ -95,11 +109,26 @@ impl Consensus {
         }
     }
 
+    /// A voter at whose address a cluster runs that was recovered from this one, if this server has had no
+    /// leader since its start.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn recovered_voter(&self) -> Option<&NodeId> {
+        let Handshakes { has_had_leader, successors, .. } = &self.handshakes;
+        let members = self.configuration();
+        let has_its_place = |(id, (disk, of)): &(&NodeId, &(Incarnation, ClusterId))| {
+            let is_there =
+                members.member(id).is_some_and(|it| self.handshakes.has_found(id, &it.address, *disk));
+            !has_had_leader && self.cluster_id == Some(*of) && members.votes(id) && is_there
+        };
+        successors.iter().find(has_its_place).map(|(id, _)| id)
+    }
+
     /// Whether a voter that this server has not tried to reach yet may know that its disk was rolled back.
     #[doc(hidden)]
     #[must_use]
     pub fn awaits_handshakes(&self) -> bool {
-        let Handshakes { are_reported, has_had_leader, responded, failed } = &self.handshakes;
+        let Handshakes { are_reported, has_had_leader, responded, failed, .. } = &self.handshakes;
         if !are_reported || *has_had_leader {
             return false;
         }
@@ -111,5 +140,6 @@ impl Consensus {
         (self.is_waiting_to_be_added() && !self.knows_configuration())
             || self.others().iter().any(|id| self.configuration().votes(id) && is_untried(id))
             || self.possible_voters().any(is_untried)
+            || self.recovered_voter().is_some()
     }
 }

@@ -19,7 +19,7 @@ use super::progress::Progress;
 use super::{Consensus, RoleState};
 use crate::entry::Payload;
 use crate::members::{Change, ChangeRefused, ChangeState};
-use crate::members::{Configuration, Member, MemberRole, Promotion};
+use crate::members::{Configuration, Member, MemberRole};
 use crate::message::{IncarnationSource, Round};
 use crate::notice::role_reason;
 use crate::types::{LogIndex, NodeId, Time};
@@ -283,9 +283,7 @@ impl Consensus {
     /// Promotes a learner that is to vote and has caught up.
     fn next_by_promotion(&mut self) -> Option<Configuration> {
         let is_coming = |member: &Member| {
-            member.role == MemberRole::Learner
-                && member.promotion != Promotion::No
-                && member.incarnation.is_some()
+            member.role == MemberRole::Learner && self.may_promote(member) && member.incarnation.is_some()
         };
         let members = self.configuration().members();
         let coming: Vec<NodeId> =

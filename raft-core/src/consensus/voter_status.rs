@@ -5,7 +5,6 @@
 //! rolling restart have to wait until the promotion is committed, and so does a server that stops.
 
 use super::{AdmissionState, Configuration, Consensus, Member, MemberRole};
-use crate::members::Promotion;
 use crate::types::{LogIndex, NodeId};
 
 impl Consensus {
@@ -96,7 +95,7 @@ impl Consensus {
         let is_coming = |id: &NodeId| *id == self.id || self.connected.contains(id);
         let coming: alloc::vec::Vec<NodeId> = next
             .members()
-            .filter(|(id, member)| member.promotion != Promotion::No && is_coming(id))
+            .filter(|(id, member)| self.may_promote(member) && is_coming(id))
             .map(|(id, _)| id.clone())
             .collect();
         for id in coming {

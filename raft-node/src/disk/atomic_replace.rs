@@ -16,6 +16,7 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use raft_core::log::{IDENTITY_FILE, Identity};
+use raft_core::types::ClusterId;
 use raft_platform::fs::{remove_dir_all, remove_file, rename, sync_parent};
 use raft_platform::permissions::create_dir;
 
@@ -30,6 +31,12 @@ const REPLACED_PREFIX: &str = "replaced-";
 /// Whether this is the name of a directory that a replacement creates.
 pub(crate) fn is_staging_dir(name: &str) -> bool {
     [STAGING_DIR, COMMITTED_DIR, INSTALLING_DIR].contains(&name) || name.starts_with(REPLACED_PREFIX)
+}
+
+/// Returns the cluster whose data was replaced by that of the cluster `by`, while the old data is kept.
+pub(crate) fn replaced_cluster(dir: &Path, by: ClusterId) -> Option<ClusterId> {
+    let text = fs::read(dir.join(format!("{REPLACED_PREFIX}{by}")).join(IDENTITY_FILE)).ok()?;
+    Identity::decode(&text).ok()?.cluster_id
 }
 
 /// The file operations of a replacement. Each is durable when it returns.

@@ -54,7 +54,14 @@ impl Unavailable {
             if members.voter_count() > 0 && !members.has_majority(|id| !consensus.has_forked_from(id)) {
                 return Some(Unavailable::Forked);
             }
-            if consensus.is_waiting_for_its_cluster() {
+            let awaited = || consensus.awaited_peers().filter(|_| members.voter_count() == 1);
+            if awaited()
+                .any(|peer| consensus.has_conflicting_data(peer) && consensus.is_of_other_cluster(peer))
+                || consensus.recovered_voter().is_some()
+            {
+                return Some(Unavailable::SeparateCluster);
+            }
+            if consensus.is_waiting_for_its_cluster() || awaited().next().is_some() {
                 return Some(Unavailable::NotAdmitted);
             }
         }
@@ -80,7 +87,7 @@ impl Unavailable {
         let state = match self {
             Unavailable::Removed => "was removed from the cluster: ask a member",
             Unavailable::Forked => "has a log that has forked from the cluster's: ask another member",
-            Unavailable::SeparateCluster => "has bootstrapped a separate cluster: ask another member",
+            Unavailable::SeparateCluster => "is in a separate cluster: ask another member",
             Unavailable::NotAdmitted => "has yet to receive the cluster's data: ask another member",
             Unavailable::Starting => "is applying its log after a restart: ask another member",
             Unavailable::DirectoryGone => "has lost its data directory: ask another member",

@@ -4,8 +4,10 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use raft_core::types::{ClusterId, NodeId};
+use raft_fork::sync::Mutex;
+use tokio::sync::watch;
 
-use super::{Input, Node};
+use super::{Explanation, Input, Node};
 use crate::api::protocol::ErrorCause;
 use crate::client::{Client, ClientConfig, ClientError, Member, NewMember, Status};
 use crate::settings::config::Config;
@@ -23,6 +25,42 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a node with data waits for a leader of its own cluster, in longest election timeouts. After that
 /// it fails if `--join` leads to another cluster.
 const MAX_LEADERLESS_TIMEOUTS: u32 = 10;
+
+/// Why the node is not, or not fully, in the cluster that it was started for.
+#[derive(Debug, Default)]
+pub(super) struct JoinState {
+    /// It is meant to be a voter, but cannot vote yet.
+    pub(super) awaits_vote: watch::Sender<bool>,
+    /// The cluster has not added it.
+    refusal: Mutex<Option<String>>,
+}
+
+impl JoinState {
+    /// Adds the reason why the cluster has not added the node.
+    pub(super) fn added_to(&self, mut found: Explanation) -> Explanation {
+        let waiting = found.reasons.iter_mut().find(|reason| reason.code == "not_added");
+        if let (Some(waiting), Some(why)) = (waiting, &*self.refusal.lock()) {
+            waiting.advice = format!("The cluster's last response: {why}.");
+        }
+        found
+    }
+}
+
+impl Node {
+    /// Returns the id of the cluster, if this node knows it. Once it does, this never waits.
+    pub(crate) async fn cluster_id(&self) -> Option<ClusterId> {
+        if let Some(id) = self.shared.cluster_id.get() {
+            return Some(*id);
+        }
+        let id = self.status().await.cluster_id?;
+        Some(*self.shared.cluster_id.get_or_init(|| id))
+    }
+
+    /// Returns the cluster from which this node's was recovered.
+    pub(crate) fn recovered_from(&self) -> Option<ClusterId> {
+        self.shared.recovered_from
+    }
+}
 
 /// Makes this node a member of the cluster that `--join` names.
 pub(super) async fn join(node: Node) {
@@ -55,20 +93,21 @@ fn status_client(node: &Node) -> Option<Client> {
     client(node, other_addresses(node.config()), PROBE_TIMEOUT).ok()
 }
 
-/// Lets the only voter of a cluster lead, once all nodes in `--join` have shown that they have no later log
-/// of that cluster. Until then, its disk may have been restored from before they joined.
+/// Lets the only voter of a cluster lead, once all nodes in `--join` have shown that they have neither a later
+/// log nor another cluster. Until then, its data directory may be old or wrong.
 async fn lead_if_alone(node: Node) {
     let Some(client) = status_client(&node) else { return };
     while node.is_running() && node.status().await.leader_id.is_none() {
         if node.explain().await.reasons.iter().any(|reason| reason.code == "alone_with_join") {
             let own = node.status().await;
-            let is_later = |theirs: &Status| {
-                own.cluster_id.is_none_or(|id| theirs.cluster_id == Some(id.to_string()))
-                    && (theirs.last_log_term, theirs.last_log_index)
+            let conflicts = |theirs: &Status| {
+                let clusters = own.cluster_id.zip(theirs.cluster_id.as_ref());
+                clusters.is_some_and(|(own, theirs)| own.to_string() != *theirs)
+                    || (theirs.last_log_term, theirs.last_log_index)
                         > (own.last_log_term.0, own.last_log_index.0)
             };
             let views = client.status_of_all().await;
-            if views.iter().all(|view| view.status.as_ref().is_ok_and(|status| !is_later(status))) {
+            if views.iter().all(|view| view.status.as_ref().is_ok_and(|status| !conflicts(status))) {
                 // Ignore the error: the loop retries until there is a leader.
                 let _ = node.lead_alone().await;
             }
@@ -149,7 +188,7 @@ async fn request_until_added(node: Node) {
                 let error = with_setting_names(&refusal(&client, &wanted, &error).await);
                 if error != last_error {
                     tracing::warn!(error, "the cluster has not added this node yet");
-                    node.shared.join_state.record_refusal(error.clone());
+                    *node.shared.join_state.refusal.lock() = Some(error.clone());
                     last_error = error;
                 }
             }

@@ -83,13 +83,13 @@ impl Node {
         {
             return Err(Unready::DataGone(format!("{}. {}", gone.detail, gone.advice)));
         }
+        if self.unavailable() == Some(Unavailable::SeparateCluster) {
+            return Err(Unready::Apart(self.explain().await.summary));
+        }
         let options = ReadOptions { timeout: Some(timeout), ..ReadOptions::default() };
         self.catch_up(options).await.map_err(Unready::Request)?;
         if checks_objects {
             self.check_objects(timeout.saturating_sub(began.elapsed())).await?;
-        }
-        if let Some(reason) = self.shared.join_state.reason() {
-            return Err(Unready::Apart(reason.detail));
         }
         let mut awaits_vote = self.shared.join_state.awaits_vote.subscribe();
         let rest = timeout.saturating_sub(began.elapsed());

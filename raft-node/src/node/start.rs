@@ -21,10 +21,7 @@ use super::driver::{self, Driver};
 use super::listeners::{Listeners, choose_port};
 use super::overload_retries::HeavyWrites;
 use super::snapshots::SnapshotState;
-use super::{
-    INBOX_CAPACITY, Lifecycle, LoopLatency, Node, Shared, join, listen_address, members, split_cluster,
-    storage,
-};
+use super::{INBOX_CAPACITY, Lifecycle, LoopLatency, Node, Shared, join, listen_address, members, storage};
 use crate::api::error::StartError;
 use crate::api::metrics::NodeMetrics;
 use crate::disk::recorder::{self, Recorder};
@@ -156,10 +153,13 @@ fn start_here(
     let (recorder, recording_store) = recorder::open(&config);
     let (lifecycle, lifecycle_receiver) = watch::channel(Lifecycle::Running);
     let (end, ended) = watch::channel(());
+    let place = config.storage.directory().zip(replica.consensus().cluster_id());
+    let recovered_from = place.and_then(|(dir, own)| crate::disk::atomic_replace::replaced_cluster(dir, own));
     let shared = Shared {
         leadership: watch::Sender::default(),
         leader_queries: Default::default(),
-        join_state: split_cluster::JoinState::default(),
+        join_state: join::JoinState::default(),
+        recovered_from,
         members: watch::Sender::new(members::of_replica(&config, &replica)),
         unavailable: watch::Sender::new(super::availability::Unavailable::of(&replica)),
         is_starting: replica.is_starting().into(),
@@ -222,6 +222,9 @@ fn replica_of(
     }
     if !join::other_addresses(config).is_empty() {
         replica.expect_other_voters();
+    }
+    if config.is_standalone() {
+        replica.set_standalone();
     }
     if config.timing == Timing::default() && !server.fixed_timing {
         replica.enable_adaptive_timing();
@@ -336,8 +339,6 @@ async fn run(parts: ThreadState, tasks: NodeTasks) -> Option<Runtime> {
         Some(workers) => workers.spawn(serve),
         None => tokio::spawn(serve),
     };
-    let known_members = replica.consensus().acquaintances().cloned().collect();
-    tokio::spawn(split_cluster::detect_split_cluster(node.clone(), known_members));
     let driver = Driver::new(node.clone(), replica, recorder, disk, streams, lifecycle.clone());
     tokio::spawn((tasks.save_failure)(node.clone()));
     tokio::spawn(node.clone().require_tokens());

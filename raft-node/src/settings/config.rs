@@ -312,6 +312,11 @@ pub fn split_address(address: &str) -> Result<(&str, u16), ConfigError> {
 }
 
 impl Config {
+    /// Whether the settings name no other node, so that this one bootstraps a cluster alone on an empty disk.
+    pub(crate) fn is_standalone(&self) -> bool {
+        self.join.is_empty() && self.peers.keys().all(|id| *id == self.node_id)
+    }
+
     /// Creates the configuration of a node of the default cluster. `data_dir` is `./raft-data/<node_id>`.
     #[must_use]
     pub fn new(node_id: NodeId, port: u16) -> Config {

@@ -79,9 +79,12 @@ impl Consensus {
 
     /// Whether this server may lead a new cluster. It must have recorded `witnesses()` other voters first.
     /// Otherwise it could acknowledge a write and fail before it has vouched for a member that the others
-    /// then need. Always true once the log has a configuration.
+    /// then need. It must also await no listed peer (`formation.rs`).
     pub(in super::super) fn may_bootstrap(&self) -> bool {
-        !self.is_first_member_without_log() || self.voters_met() > self.configuration().witnesses()
+        // A member of an existing cluster still asks for pre-votes, so that the others record it.
+        let may_ask = self.admission.awaited_by.is_some() || self.awaited_peers().next().is_none();
+        may_ask
+            && (!self.is_first_member_without_log() || self.voters_met() > self.configuration().witnesses())
     }
 
     /// Whether this server has met all initial members. They vouch for each other only until the

@@ -15,7 +15,14 @@ const DELAY: Duration = Duration::from_secs(2);
 const INTERVAL: Duration = Duration::from_secs(5);
 
 /// The problems of a node that waits for its peers, rather than for a slow election.
-const WAITING_FOR_PEERS: [&str; 4] = ["peer_unreachable", UNREACHABLE_BY_PEERS, "not_added", "unwelcome"];
+const WAITING_FOR_PEERS: [&str; 6] = [
+    "peer_unreachable",
+    UNREACHABLE_BY_PEERS,
+    "not_added",
+    "unwelcome",
+    "awaiting_peers",
+    "separate_cluster",
+];
 
 pub(super) struct LeaderlessWarning {
     pub(super) due: Time,

@@ -22,6 +22,15 @@ pub(super) fn members(replica: &Replica, known: &[Reason]) -> Vec<Reason> {
         // `peer_reachability::unreachable` explains those that were never started.
         let is_to_vote = consensus.awaits_vote(id) && member.incarnation.is_some();
         let detail = match (is_to_vote, sent) {
+            // `formation::standalone` explains this.
+            (true, None) if consensus.holds_promotions() => return None,
+            (true, None)
+                if consensus.leadership().is_none() && consensus.configuration().voter_count() == 1 =>
+            {
+                let advice = "It votes once it has caught up, unless the only voter runs as a single node: \
+                              then restart that one with --join.";
+                return Some(Reason::about(id, "catching_up", format!("{id} is not a voter yet"), advice));
+            }
             (true, None) => format!("{id} is not a voter yet: it is still catching up"),
             (true, Some(bytes)) => {
                 format!(

@@ -42,8 +42,8 @@ pub(super) fn peer_forked(consensus: &Consensus, peer: &NodeId) -> Option<Reason
         let advice = match consensus.leader() {
             Some(_) => format!(
                 "Stop {peer}, move its data directory aside, and restart it with --join: it gets the \
-                 cluster's data. To read the lost writes, run raft-server recover on the old directory \
-                 alone."
+                 cluster's data. To read the lost writes, run raft-server recover --force on the old \
+                 directory alone."
             ),
             None => "Start all members: the history that has a quorum continues. If neither has one, stop \
                      them, and run raft-server recover on the one data directory whose history you \

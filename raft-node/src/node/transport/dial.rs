@@ -13,7 +13,7 @@ use hyper::header::{AUTHORIZATION, CONNECTION, HOST, UPGRADE};
 use hyper::{Request, StatusCode};
 use hyper_util::rt::TokioIo;
 use raft_core::consensus::{DiskReport, Observation, PeerProcess, PeerRoute};
-use raft_core::types::{Incarnation, Level, NodeId};
+use raft_core::types::{ClusterId, Incarnation, Level, NodeId};
 use raft_platform::net::{set_keepalive, set_user_timeout};
 use socket2::SockRef;
 use tokio::sync::{mpsc, watch};
@@ -118,6 +118,7 @@ pub(crate) struct Connection {
     stream: Stream,
     pub(crate) end: RemotePeer,
     report: Option<DiskReport>,
+    recovered_from: Option<ClusterId>,
 }
 
 /// Keeps the connection to one peer open.
@@ -261,7 +262,7 @@ impl PeerDialer {
 
     /// Announces a new connection to the node, and sends messages until it ends.
     async fn send(&self, connection: Connection, queue: &mut mpsc::Receiver<Vec<Bytes>>) -> Disconnect {
-        let Connection { stream, end, report } = connection;
+        let Connection { stream, end, report, recovered_from } = connection;
         // Drop the messages that waited without a connection, because they are out of date.
         while queue.try_recv().is_ok() {}
         let level = end.level;
@@ -270,6 +271,10 @@ impl PeerDialer {
         let address = end.process.address.clone();
         self.states.opened(&self.peer, end);
         if let Some(report) = report {
+            if let Some(from) = recovered_from {
+                self.report(Observation::Recovered { peer: peer.clone(), disk: report.incarnation, from })
+                    .await;
+            }
             self.report(Observation::Handshake { peer, address, report: Box::new(report) }).await;
         }
         if self.inbox.send(Input::Connected { peer: self.peer.clone(), level, objects }).await.is_err() {
@@ -352,10 +357,12 @@ pub(crate) async fn dial(
     let incarnation = report.as_ref().map(|report| report.incarnation);
     let process = PeerProcess { address: given.to_owned(), number: header::process(headers), incarnation };
     let objects = header::objects(headers);
+    let recovered_from = header::text(headers, header::RECOVERED_FROM);
+    let recovered_from = recovered_from.and_then(|text| u128::from_str_radix(text, 16).ok()).map(ClusterId);
     let upgraded = hyper::upgrade::on(response).await?;
     let parts = upgraded.downcast::<TokioIo<Stream>>().map_err(|_| "not a socket".to_owned())?;
     let end = RemotePeer { process, token: 0, level, objects };
-    Ok(Connection { stream: parts.io.into_inner(), end, report })
+    Ok(Connection { stream: parts.io.into_inner(), end, report, recovered_from })
 }
 
 fn configure(stream: &Stream) {

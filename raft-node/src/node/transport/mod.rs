@@ -82,6 +82,9 @@ pub(crate) mod header {
     /// Only in the response: a [`DiskReport`] in postcard's format and Base64.
     pub(crate) const REPORT: &str = "raft-disks";
 
+    /// Only in the response: the cluster from which the node's was recovered, in hexadecimal.
+    pub(crate) const RECOVERED_FROM: &str = "raft-recovered-from";
+
     /// Returns the text of a header.
     pub(crate) fn text<'h>(headers: &'h HeaderMap, name: &str) -> Option<&'h str> {
         headers.get(name).and_then(|value| value.to_str().ok())
