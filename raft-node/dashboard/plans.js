@@ -128,6 +128,12 @@ function startAdvice(address) {
 
 const changed = (says) => (answer) => `${says} at log index ${number(answer.configuration_index)}`;
 
+/** What else a new voter needs if the only one may be a single node, which promotes no learner. */
+function restartOfSingle(model, address) {
+  if (votersOf(model).length > 1) return "";
+  return `. If ${model.leader.id} runs as a single node, you must also restart it with --join ${address} instead of --single or --peers`;
+}
+
 function add(model, { name, address, learner }) {
   const obstacle = wrongNewcomer(model, name, address);
   if (obstacle !== null) return { obstacle };
@@ -135,7 +141,7 @@ function add(model, { name, address, learner }) {
     title: `Add ${name}`,
     ...change(model, null, !learner),
     lines: [
-      `${name} receives the data as a learner, which has no vote. ${learner ? "It stays one until you run raft-server client members promote." : "It becomes a voter once it has caught up."}`,
+      `${name} receives the data as a learner, which has no vote. ${learner ? "It stays one until you run raft-server client members promote." : `It becomes a voter once it has caught up${restartOfSingle(model, address)}.`}`,
       `Confirm first. Then start it on an empty directory with the second command. ${startAdvice(address)}`,
     ],
     commands: [client(model, ["members", "add"], [name, address], { learner }), start(model, name, address)],

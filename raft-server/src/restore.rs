@@ -16,7 +16,7 @@ use crate::client::args::OutputFormat;
 use crate::failure::{Failure, print_stderr};
 use crate::path_expansion;
 use crate::settings::SettingLayers;
-use crate::start_advice::{listen_host, security_advice, start_command};
+use crate::start_advice::{growth_advice, listen_host, security_advice, start_command};
 
 /// `raft-server restore`.
 #[derive(Debug, Args)]
@@ -50,7 +50,7 @@ pub(crate) struct RestoreArgs {
 }
 
 const OLD_NODES_WARNING: &str =
-    "Stop all old nodes first: they would continue as a second cluster, and accept writes too.";
+    "Stop all old nodes first: they would keep accepting writes in the old cluster.";
 
 const REVOKED_TOKENS_WARNING: &str = "\
     Access tokens that were revoked since the backup are valid again. If there are any, revoke them now:\n  \
@@ -70,18 +70,18 @@ pub(crate) fn run(args: &RestoreArgs) -> Result<(), Failure> {
     let start = match objects.is_empty() {
         true => {
             let command = start_command(node_id, address, &format!("{node_id}={address}"), &directory);
-            format!("To run {node_id} alone: {command}")
+            format!("To run {node_id} alone instead: {command}")
         }
         false => program_advice(node_id, address, &directory, &objects),
     };
     let text = match output {
         OutputFormat::Text => format!(
             "Made {}, the data directory of {node_id} in the new cluster {cluster_id}, with the state of \
-             cluster {from} at index {}, hash {state_hash}.\n{OLD_NODES_WARNING}\n{start}\n{}\
-             Or start all members with the usual peers, the others on empty data directories.\n\
+             cluster {from} at index {}, hash {state_hash}.\n{OLD_NODES_WARNING}\n{}{start}\n{}\
              {REVOKED_TOKENS_WARNING}",
             directory.display(),
             at.index,
+            growth_advice(node_id),
             security_advice([address])
         ),
         OutputFormat::Json => {
@@ -118,8 +118,8 @@ fn program_advice(node_id: &NodeId, address: &str, directory: &Path, objects: &[
     }
     let names: Vec<&str> = objects.iter().map(Address::name).collect();
     format!(
-        "It has custom state machines ({}), so start your own program with these settings, in which \
-         {node_id} is alone. In Python:\n  RaftNode({}).start()",
+        "It has custom state machines ({}), so start your own program, not raft-server. To run {node_id} \
+         alone instead, in Python:\n  RaftNode({}).start()",
         names.join(", "),
         arguments.join(", ")
     )

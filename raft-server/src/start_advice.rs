@@ -64,12 +64,11 @@ pub(crate) fn security_advice<'a>(addresses: impl IntoIterator<Item = &'a String
     "Add the cluster's options for TLS or tokens, or --insecure if the network is trusted.\n"
 }
 
-/// How a user adds members to a cluster with a single one, and starts that one from then on. With `--peers`,
-/// it would bootstrap another cluster if its disk was lost.
-pub(crate) fn join_advice(node_id: &NodeId, address: &str) -> String {
+/// How a user starts a cluster whose data is on one node only, after a restore or a recovery.
+pub(crate) fn growth_advice(node_id: &NodeId) -> String {
     format!(
-        "Start the other members on empty directories with --join {address}.\nThen restart {node_id} with \
-         --join and their addresses, instead of --peers. They vote only after that.\n"
+        "Start all nodes with the usual --peers, the others on empty data directories. {node_id} adds them \
+         once all have responded.\n"
     )
 }
 

@@ -41,7 +41,7 @@ pub enum ClientError {
         detail: String,
     },
     /// A node refused the call, with this status and code in its `application/problem+json`. The call had no
-    /// effect.
+    /// effect, except that a single node keeps a new member as a learner.
     #[error("{detail}")]
     Problem {
         /// The stable code.

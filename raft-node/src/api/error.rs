@@ -7,6 +7,7 @@ use raft_core::message::LevelTooLow;
 use raft_core::replica::TaskRefused;
 use raft_core::types::{LogIndex, NodeId};
 
+use super::protocol::ErrorCause;
 use crate::network::tls::TlsError;
 use crate::settings::config::ConfigError;
 use crate::settings::with_setting_names;
@@ -98,6 +99,13 @@ pub enum RequestError {
     /// The leader refused an operator's task, and says why.
     #[error(transparent)]
     Declined(#[from] TaskRefused),
+    /// The only voter runs as a single node. The member is a learner, and gets its vote once that node has
+    /// restarted with other settings.
+    #[error("{}. {reason}", ErrorCause::PromotionHeld)]
+    PromotionHeld {
+        /// Which restart is needed.
+        reason: String,
+    },
     /// The deadline passed after an operator's task was sent. The task may have been done, or may still be
     /// done.
     #[error(

@@ -15,6 +15,8 @@ const SEQUENCE_REUSED: &str = "sequence_reused";
 pub(crate) const COMMAND_DIFFERS: &str = "command_differs";
 /// The reason for a request whose result is too large, although the request itself is not.
 const RESULT_TOO_LARGE: &str = "result_too_large";
+/// The reason for a promotion that waits for the restart of a single node, and the code of that problem.
+pub(crate) const STARTED_AS_SINGLE: &str = "started_as_single";
 
 /// What a program needs to know about an error.
 pub(crate) struct ErrorClass {
@@ -35,6 +37,7 @@ impl RequestError {
             }
             RequestError::ReadTimeout => (FailureCode::Timeout, None),
             RequestError::Declined(why) => (FailureCode::Conflict, Some(why.name())),
+            RequestError::PromotionHeld { .. } => (FailureCode::Conflict, Some(STARTED_AS_SINGLE)),
             RequestError::LevelTooLow(_) => (FailureCode::Conflict, Some(LEVEL_TOO_LOW)),
             RequestError::OtherStateMachine { .. } => (FailureCode::OtherStateMachine, None),
             RequestError::NoSnapshot => (FailureCode::Conflict, None),

@@ -326,7 +326,7 @@ pub struct Reason {
     /// `separate_cluster`, `certificate`, `certificate_expires`, `copies_differ`, `machine_hung`,
     /// `object_failed`, `upgrade_failed`, `store_waits`, `object_unused`, `data_gone`, `forked`,
     /// `peer_forked`, `alone_with_join`, `results_overruled`, `code_differs`, `unreachable_by_peers`,
-    /// `migration_interrupted` …
+    /// `migration_interrupted`, `awaiting_peers`, `started_as_single` …
     pub code: &'static str,
     /// What is wrong.
     pub detail: String,

@@ -58,6 +58,7 @@ impl Node {
     /// # Errors
     /// See [`RequestError`]. `Declined` means that the leader did not begin the change, or that another
     /// change reverted it. After `TaskUnknown`, the outcome is unknown, and the change may still continue.
+    /// After `PromotionHeld`, it continues once the only voter has restarted.
     pub async fn change_members(
         &self,
         change: Change,
@@ -66,7 +67,7 @@ impl Node {
         let is_member = |id: &NodeId| self.members().members.iter().any(|member| member.node_id == *id);
         let removes_member = matches!(&change, Change::Remove { id, .. } if is_member(id));
         let term = self.leader().term;
-        match self.administer(Task::Change(change), timeout).await {
+        match self.await_change(change, timeout).await {
             Ok(TaskResult::Changed { index }) => Ok(index),
             Ok(other) => Err(unexpected_response(other)),
             // The response of a leader that removes itself can be lost. The replica then retries with the
@@ -77,6 +78,25 @@ impl Node {
                 Ok(self.members().configuration_index)
             }
             Err(error) => Err(error),
+        }
+    }
+
+    /// Waits until a change is complete, or cannot complete before the only voter has restarted.
+    async fn await_change(
+        &self,
+        change: Change,
+        timeout: Option<Duration>,
+    ) -> Result<TaskResult, RequestError> {
+        let new_voter = match &change {
+            Change::Add { id, learner_only: false, .. } | Change::Promote { id } => Some(id.clone()),
+            _ => None,
+        };
+        let result = self.administer(Task::Change(change), timeout);
+        let Some(id) = new_voter else { return result.await };
+        tokio::select! {
+            biased;
+            result = result => result,
+            held = Box::pin(self.until_promotion_is_held(&id)) => Err(held),
         }
     }
 

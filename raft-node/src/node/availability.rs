@@ -7,9 +7,9 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use raft_core::consensus::{AdmissionState, Removed};
+use raft_core::consensus::{AdmissionState, Consensus, Removed};
 use raft_core::replica::Replica;
-use raft_core::types::LogIndex;
+use raft_core::types::{LogIndex, NodeId};
 
 use super::{Consistency, Node, ReadOptions, RequestError};
 
@@ -21,15 +21,15 @@ const STALE_READ_TIMEOUT: Duration = Duration::from_secs(1);
 pub(crate) enum Unavailable {
     /// It is no longer a member, so no leader sends it anything.
     Removed,
-    /// It is joining, or its disk was wiped or rolled back. This usually ends by itself within moments, so
-    /// requests wait.
+    /// It is joining, its disk was wiped or rolled back, or it is a sole voter that waits for its peers. This
+    /// usually ends by itself within moments, so requests wait.
     NotAdmitted,
     /// Its data directory was deleted, moved or replaced. It still forwards writes, and provides backups.
     DirectoryGone,
     /// Its history has forked from that of so many voters that it can have no quorum.
     Forked,
-    /// Its cluster began with one node, and another cluster has it as a member. Stale reads still work, so
-    /// that the operator can save its data.
+    /// A peer is in another cluster, which may have the real data. Stale reads still work, so that the
+    /// operator can compare the two.
     SeparateCluster,
     /// It is applying its log after a restart. Requests wait.
     Starting,
@@ -54,14 +54,11 @@ impl Unavailable {
             if members.voter_count() > 0 && !members.has_majority(|id| !consensus.has_forked_from(id)) {
                 return Some(Unavailable::Forked);
             }
-            let awaited = || consensus.awaited_peers().filter(|_| members.voter_count() == 1);
-            if awaited()
-                .any(|peer| consensus.has_conflicting_data(peer) && consensus.is_of_other_cluster(peer))
-                || consensus.recovered_voter().is_some()
-            {
+            if peer_with_other_cluster(consensus).or(consensus.recovered_voter()).is_some() {
                 return Some(Unavailable::SeparateCluster);
             }
-            if consensus.is_waiting_for_its_cluster() || awaited().next().is_some() {
+            let awaits_peers = members.voter_count() == 1 && consensus.awaited_peers().next().is_some();
+            if consensus.is_waiting_for_its_cluster() || awaits_peers {
                 return Some(Unavailable::NotAdmitted);
             }
         }
@@ -87,13 +84,23 @@ impl Unavailable {
         let state = match self {
             Unavailable::Removed => "was removed from the cluster: ask a member",
             Unavailable::Forked => "has a log that has forked from the cluster's: ask another member",
-            Unavailable::SeparateCluster => "is in a separate cluster: ask another member",
+            Unavailable::SeparateCluster => {
+                "is in a separate cluster from its peers: see raft-server client why"
+            }
             Unavailable::NotAdmitted => "has yet to receive the cluster's data: ask another member",
             Unavailable::Starting => "is applying its log after a restart: ask another member",
             Unavailable::DirectoryGone => "has lost its data directory: ask another member",
         };
         RequestError::NoLeader { reason: format!("{} {state}", node.config().node_id) }
     }
+}
+
+/// Returns a listed peer that keeps this sole voter from leading, because it is in another cluster.
+pub(super) fn peer_with_other_cluster(consensus: &Consensus) -> Option<&NodeId> {
+    let is_sole_voter = consensus.configuration().voter_count() == 1;
+    let has_other_cluster =
+        |peer: &&NodeId| consensus.has_conflicting_data(peer) && consensus.is_of_other_cluster(peer);
+    consensus.awaited_peers().find(has_other_cluster).filter(|_| is_sole_voter)
 }
 
 impl Node {

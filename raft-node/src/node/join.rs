@@ -7,7 +7,7 @@ use raft_core::types::{ClusterId, NodeId};
 use raft_fork::sync::Mutex;
 use tokio::sync::watch;
 
-use super::{Explanation, Input, Node};
+use super::{Explanation, Input, Node, Reason};
 use crate::api::protocol::ErrorCause;
 use crate::client::{Client, ClientConfig, ClientError, Member, NewMember, Status};
 use crate::settings::config::Config;
@@ -31,6 +31,8 @@ const MAX_LEADERLESS_TIMEOUTS: u32 = 10;
 pub(super) struct JoinState {
     /// It is meant to be a voter, but cannot vote yet.
     pub(super) awaits_vote: watch::Sender<bool>,
+    /// Its leader's reason for not letting it vote (`standalone.rs`).
+    pub(super) held_promotion: Mutex<Option<Reason>>,
     /// The cluster has not added it.
     refusal: Mutex<Option<String>>,
 }
@@ -182,8 +184,14 @@ async fn request_until_added(node: Node) {
     let mut members = node.subscribe_members();
     let mut last_error = String::new();
     while members.borrow_and_update().configuration_index.0 == 0 {
-        match request_membership(&node, &client, &wanted).await {
+        let pause = match request_membership(&node, &client, &wanted).await {
             Ok(()) => return tracing::info!(address = wanted.address, "the cluster has added this node"),
+            Err(ClientError::Problem { detail, .. })
+                if ErrorCause::of(&detail) == Some(ErrorCause::PromotionHeld) =>
+            {
+                tracing::info!(address = wanted.address, "the cluster has added this node as a learner");
+                JOIN_TIMEOUT
+            }
             Err(error) => {
                 let error = with_setting_names(&refusal(&client, &wanted, &error).await);
                 if error != last_error {
@@ -191,10 +199,11 @@ async fn request_until_added(node: Node) {
                     *node.shared.join_state.refusal.lock() = Some(error.clone());
                     last_error = error;
                 }
+                RETRY_INTERVAL
             }
-        }
+        };
         tokio::select! {
-            () = tokio::time::sleep(RETRY_INTERVAL) => {}
+            () = tokio::time::sleep(pause) => {}
             // The node has stopped.
             changed = members.changed() => if changed.is_err() { return },
         }

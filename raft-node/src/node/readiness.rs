@@ -24,7 +24,7 @@ pub enum Unready {
     /// Its default object does not respond, or an object is still replaying the log.
     #[error("{0}")]
     Stuck(String),
-    /// It is alone in a cluster of its own, although it was started to be in one with others.
+    /// It is in another cluster than its peers.
     #[error("{0}")]
     Apart(String),
     /// Its log is no longer at its path.

@@ -24,6 +24,7 @@ use super::snapshots::SnapshotState;
 use super::{INBOX_CAPACITY, Lifecycle, LoopLatency, Node, Shared, join, listen_address, members, storage};
 use crate::api::error::StartError;
 use crate::api::metrics::NodeMetrics;
+use crate::disk::atomic_replace::replaced_cluster;
 use crate::disk::recorder::{self, Recorder};
 use crate::disk::{Completion, Disk};
 use crate::machine::{MachineEvent, MachineSet};
@@ -153,13 +154,11 @@ fn start_here(
     let (recorder, recording_store) = recorder::open(&config);
     let (lifecycle, lifecycle_receiver) = watch::channel(Lifecycle::Running);
     let (end, ended) = watch::channel(());
-    let place = config.storage.directory().zip(replica.consensus().cluster_id());
-    let recovered_from = place.and_then(|(dir, own)| crate::disk::atomic_replace::replaced_cluster(dir, own));
     let shared = Shared {
         leadership: watch::Sender::default(),
         leader_queries: Default::default(),
         join_state: join::JoinState::default(),
-        recovered_from,
+        recovered_from: recovered_from(&config, &replica),
         members: watch::Sender::new(members::of_replica(&config, &replica)),
         unavailable: watch::Sender::new(super::availability::Unavailable::of(&replica)),
         is_starting: replica.is_starting().into(),
@@ -201,6 +200,11 @@ fn start_here(
 
 /// How many bytes of the log's latest entries a node with a data directory keeps in memory.
 const LOG_CACHE_BYTES: usize = 64 << 20;
+
+/// Returns the cluster from which this node's was recovered.
+fn recovered_from(config: &Config, replica: &Replica) -> Option<raft_core::types::ClusterId> {
+    replaced_cluster(config.storage.directory()?, replica.consensus().cluster_id()?)
+}
 
 /// Creates the replica. If it bootstraps a cluster alone, it first waits for the members of an existing one,
 /// unless its address `is_unknown` to them.
@@ -342,6 +346,7 @@ async fn run(parts: ThreadState, tasks: NodeTasks) -> Option<Runtime> {
     let driver = Driver::new(node.clone(), replica, recorder, disk, streams, lifecycle.clone());
     tokio::spawn((tasks.save_failure)(node.clone()));
     tokio::spawn(node.clone().require_tokens());
+    tokio::spawn(node.clone().report_standalone());
     if !config.join.is_empty() {
         tokio::spawn(join::join(node.clone()));
     }

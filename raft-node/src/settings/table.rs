@@ -167,7 +167,7 @@ pub const SETTINGS: &[Setting] = &[
     ),
     // After the four settings above, which it reads.
     row("single", None, Kind::Text(set_single)).for_a_node(
-        "Start a cluster of only this node, instead of --peers. Others can join it, but only as learners",
+        "Start a cluster of only this node, instead of --peers. To grow it, restart it with --peers",
     ),
     path("data-dir", "DIR", |config, path| config.storage = Storage::Directory(path)).for_a_node(
         "Where this node keeps its log [default: ./raft-data/<NODE_ID>]",

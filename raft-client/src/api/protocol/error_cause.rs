@@ -18,13 +18,15 @@ pub enum ErrorCause {
     UnknownCommonName,
     /// A node that requires TLS got a plaintext request.
     TlsRequired,
+    /// A learner gets its vote only after the only voter has restarted with other settings.
+    PromotionHeld,
 }
 
 impl ErrorCause {
     /// Returns the cause that a message or a problem's `detail` stands for.
     pub fn of(message: &str) -> Option<ErrorCause> {
-        use ErrorCause::{FutureRevision, KeyNotSet, NoToken, TlsRequired, UnknownCommonName};
-        [KeyNotSet, FutureRevision, NoToken, UnknownCommonName, TlsRequired]
+        use ErrorCause::{FutureRevision, KeyNotSet, NoToken, PromotionHeld, TlsRequired, UnknownCommonName};
+        [KeyNotSet, FutureRevision, NoToken, UnknownCommonName, TlsRequired, PromotionHeld]
             .into_iter()
             .find(|cause| message.starts_with(cause.text()))
     }
@@ -37,6 +39,7 @@ impl ErrorCause {
             ErrorCause::NoToken => "this cluster requires an access token",
             ErrorCause::UnknownCommonName => "no access token is named",
             ErrorCause::TlsRequired => "this node speaks TLS only: use https://",
+            ErrorCause::PromotionHeld => "the member is a learner for now",
         }
     }
 }

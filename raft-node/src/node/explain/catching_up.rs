@@ -6,7 +6,9 @@ use raft_core::consensus::{Consensus, Member};
 use raft_core::replica::Replica;
 use raft_core::types::NodeId;
 
+use super::formation::awaits_further_vote;
 use super::{NodeView, Reason};
+use crate::api::error_class::STARTED_AS_SINGLE;
 
 const ADVICE: &str =
     "No action is needed: it catches up automatically. Do not stop another member until then.";
@@ -17,20 +19,15 @@ pub(super) fn members(replica: &Replica, known: &[Reason]) -> Vec<Reason> {
     let consensus = replica.consensus();
     let away = known.iter().filter(|reason| matches!(reason.code, "peer_unreachable" | "peer_silent"));
     let is_away = |id: &NodeId| away.clone().any(|reason| reason.node_id.as_ref() == Some(id));
+    let has_held_promotions = consensus.configuration().voter_count() == 1
+        && known.iter().any(|reason| reason.code == STARTED_AS_SINGLE);
+    let is_held = |id: &NodeId| has_held_promotions && awaits_further_vote(consensus, id);
     let reason = |(id, member): (&NodeId, &Member)| {
         let sent = sent(consensus, id);
         // `peer_reachability::unreachable` explains those that were never started.
         let is_to_vote = consensus.awaits_vote(id) && member.incarnation.is_some();
         let detail = match (is_to_vote, sent) {
-            // `formation::standalone` explains this.
-            (true, None) if consensus.holds_promotions() => return None,
-            (true, None)
-                if consensus.leadership().is_none() && consensus.configuration().voter_count() == 1 =>
-            {
-                let advice = "It votes once it has caught up, unless the only voter runs as a single node: \
-                              then restart that one with --join.";
-                return Some(Reason::about(id, "catching_up", format!("{id} is not a voter yet"), advice));
-            }
+            (true, None) if is_held(id) => return None,
             (true, None) => format!("{id} is not a voter yet: it is still catching up"),
             (true, Some(bytes)) => {
                 format!(

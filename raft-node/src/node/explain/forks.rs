@@ -83,7 +83,8 @@ pub(super) fn alone_with_join(config: &Config, consensus: &Consensus) -> Option<
             config.join.join(",")
         );
         let advice = "Start the nodes at these addresses: this node rejoins their cluster, or leads if they \
-                      have no later data. If it is meant to be the only voter, start it without --join.";
+                      have neither later data nor another cluster. If it is meant to be the only voter, \
+                      start it without --join.";
         Reason::about(&config.node_id, "alone_with_join", detail, advice)
     })
 }

@@ -72,18 +72,19 @@ pub(super) fn standing(config: &Config, replica: &Replica) -> Option<Reason> {
         }
         (AdmissionState::Waiting { witnesses }, None) => {
             let missing = others(consensus).filter(|peer| !witnesses.contains(*peer));
-            let missing = missing.map(NodeId::as_str).collect::<Vec<_>>().join(", ");
+            let missing = missing.map(NodeId::as_str).collect::<Vec<_>>();
+            let count = missing.len();
+            let missing = missing.join(", ");
             let hint = if witnesses.is_empty() { default_peers_hint(config) } else { String::new() };
             let detail = format!(
-                "This node's data directory is new, so it is waiting for {} more of these members: \
-                 {missing}{hint}",
-                needed - witnesses.len()
+                "This node's data directory is new, so it is waiting for {count} more of these members: \
+                 {missing}{hint}"
             );
             let advice = format!(
-                "{}A new cluster forms once {}. From then on, a quorum is enough.",
+                "{}A new cluster forms once all {} members have connected. From then on, a quorum is enough.",
                 // The hint has already said so.
                 if hint.is_empty() { format!("Start {missing}. ") } else { String::new() },
-                bootstrap_condition(needed + 1, consensus.configuration().voter_count())
+                consensus.configuration().voter_count()
             );
             ("not_admitted", detail, advice)
         }
@@ -94,17 +95,6 @@ pub(super) fn standing(config: &Config, replica: &Replica) -> Option<Reason> {
         }
     };
     Some(Reason::about(&config.node_id, code, detail, advice))
-}
-
-/// Says how many of a new cluster's members must connect.
-fn bootstrap_condition(needed: usize, members: usize) -> String {
-    if needed == members {
-        return format!("all {members} members have connected");
-    }
-    format!(
-        "{needed} of its {members} members have connected, and supports TTLs, locks and transactions once \
-         all have"
-    )
 }
 
 /// Says why a member is taken to have lost its data. It names the directory, because a relative path and

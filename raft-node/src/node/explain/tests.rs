@@ -96,7 +96,17 @@ fn explained_as(
 ) -> Explanation {
     let votes = &VoteLatencies::default();
     let acceptor = &Acceptor::default();
-    of(NodeView { config, replica, states, votes, metrics, now: Time::ZERO, acceptor, objects })
+    of(NodeView {
+        config,
+        replica,
+        states,
+        votes,
+        metrics,
+        now: Time::ZERO,
+        acceptor,
+        objects,
+        held_promotion: None,
+    })
 }
 
 /// The configuration `a`, `b` and this one, as the log has it.

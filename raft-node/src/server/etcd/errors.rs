@@ -24,6 +24,7 @@ impl From<RequestError> for Error {
             RequestError::TaskUnknown | RequestError::SessionExpired | RequestError::SequenceReused => {
                 Error::TIMEOUT
             }
+            RequestError::PromotionHeld { .. } => Error::new(Code::FailedPrecondition, error.to_string()),
             RequestError::StoreFull { .. } => Error::NO_SPACE,
             RequestError::LevelTooLow(_) => Error::NOT_CAPABLE,
             RequestError::TooManyWatchers { .. } => Error::new(Code::ResourceExhausted, error.to_string()),

@@ -52,7 +52,7 @@ codes! {
     DiskFull = (503, "disk_full", "The leader cannot extend its log"),
     ShuttingDown = (503, "shutting_down", "The node is shutting down"),
     Failed = (503, "failed", "The node has stopped working"),
-    SeparateCluster = (503, "separate_cluster", "The node is in a cluster of its own by mistake"),
+    SeparateCluster = (503, "separate_cluster", "The node is in another cluster than its peers"),
     Timeout = (504, "timeout", "No answer in time"),
 }
 

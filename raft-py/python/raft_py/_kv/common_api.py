@@ -285,7 +285,8 @@ class Calls(OfProcess):
             timeout: the timeout in seconds.
 
         Raises:
-            ConflictError: the leader refuses the change. The message says why.
+            ConflictError: the leader refuses the change. The message says why. If the leader runs as a single
+                node, the server remains a learner until the restart that the message names.
             OutcomeUnknownError, RaftTimeoutError: the change may still complete. Call this again to wait for
                 it.
         """
