@@ -2,7 +2,7 @@
 
 import pytest
 import raft_py
-from raft_harness import TIMEOUT, Process, eventually, server_binary
+from raft_harness import TIMEOUT, JoiningNode, Process, eventually, server_binary
 from raft_harness.c_toolchain import prefix
 from raft_harness.cli import raft_server, run_client
 from raft_harness.libraft import Library
@@ -10,37 +10,75 @@ from raft_harness.ports import free_ports
 from raft_py import RaftClient, RaftNode
 
 
-def test_a_single_node_grows_and_restarts_with_the_same_command(tmp_path):
+def test_nodes_that_join_a_single_node_vote_after_its_restart(tmp_path):
     ports = free_ports(3)
-    address = f"127.0.0.1:{ports[0]}"
+    address, *others = (f"127.0.0.1:{port}" for port in ports)
 
-    def start_first():
-        return Process([server_binary(), "a", str(ports[0]), "--single"], tmp_path / "log", tmp_path)
+    def start_first(*members):
+        return Process([server_binary(), "a", str(ports[0]), *members], tmp_path / "log", tmp_path)
 
     def join(name, port):
         return RaftNode(name, port, join=[address], data_dir=tmp_path / name, request_timeout=TIMEOUT)
 
-    first = start_first()
+    def roles(node):
+        return [member["role"] for member in node.status()["members"]]
+
+    first = start_first("--single")
     try:
         with RaftClient([address], timeout=TIMEOUT) as client:
             client.set("name", "Raft")
             with join("b", ports[1]) as second, join("c", ports[2]) as third:
-                eventually(
-                    lambda: all(
-                        [member["role"] for member in node.status()["members"]] == ["voter"] * 3
-                        for node in (second, third)
-                    ),
-                    "both are voters",
-                )
-                client.set("size", 3)
+                restart = f"restart a with --join {','.join(others)}"
+                eventually(lambda: restart in run_client(address, "why").out, "it names the restart")
+                assert (second.get("name"), roles(client)) == ("Raft", ["voter", "learner", "learner"])
+                first.kill()
+                first = start_first("--join", ",".join(others))
+                eventually(lambda: roles(second) == roles(third) == ["voter"] * 3, "both are voters")
+                assert "single node" not in run_client(address, "why").out
                 first.kill()
                 assert second.get("name") == "Raft"
                 third.set("name", "changed")
-                first = start_first()
-                assert client.get("name") == "changed"
-                assert "single node" not in run_client(address, "why").out
     finally:
         first.kill()
+
+
+def test_every_interface_names_the_restart_that_a_new_voter_needs(make_cluster):
+    cluster = make_cluster(1).start()
+    first = cluster[0]
+    new = JoiningNode(cluster, "new", free_ports(1)[0])
+    restart = f"restart node_0 with --join {new.address} instead of --single or --peers"
+    added = run_client(first.address, "members", "add", "new", new.address)
+    assert (added.code != 0, restart in added.err, f"--join {first.address}" in added.err) == (True,) * 3, (
+        added
+    )
+
+    cluster.nodes.append(new.start())
+    for node in cluster:
+        eventually(lambda node=node: restart in node.log_text(), f"{node} logs the restart")
+        eventually(lambda node=node: node.problem_codes() == ["started_as_single"], f"{node} reports it")
+        assert restart in run_client(node.address, "members", "promote", "new").err
+        refused = node.http.post("/api/members", {"node_id": "new", "promote": True})
+        assert (refused.status, refused.json()["reason"]) == (409, "started_as_single")
+        with RaftClient([node.address]) as client, pytest.raises(raft_py.ConflictError, match=restart):
+            client.promote_member("new")
+    assert restart in new.http.get("/readyz").json()["detail"]
+    assert "has not added" not in new.log_text()
+
+    first.stop()
+    cluster.start()
+    eventually(lambda: new.member_roles() == {"node_0": "voter", "new": "voter"}, "it votes")
+    for node in cluster:
+        eventually(lambda node=node: node.problem_codes() == [], f"{node} is healthy")
+
+
+@pytest.mark.full
+def test_an_embedded_single_node_names_its_own_settings():
+    with RaftNode("a", free_ports(1)[0], single=True, ephemeral=True, request_timeout=TIMEOUT) as node:
+        address = f"127.0.0.1:{free_ports(1)[0]}"
+        with pytest.raises(
+            raft_py.ConflictError, match=f"restart a with `join` {address} instead of `single`"
+        ):
+            node.add_member("b", address)
 
 
 @pytest.mark.parametrize(

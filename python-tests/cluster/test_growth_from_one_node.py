@@ -23,10 +23,8 @@ def test_a_single_node_adds_its_peer_list_and_keeps_its_data(make_cluster: MakeC
     cluster = make_cluster()
     first, second, _ = cluster
     write_as_single_node(cluster, "kept")
-    first.start().wait_healthy()
-    eventually(lambda: "not_replicated" in first.problem_codes(), "it says that the data is on one node")
-    assert "on one node only" in str(first.status()["problems"])
-    eventually(lambda: "peer_unreachable" in first.problem_codes(), "it has tried to reach the others")
+    first.start()
+    eventually(lambda: "awaiting_peers" in first.problem_codes_if_reachable(), "it waits for the others")
     assert "--join" not in str(first.status()["problems"])
 
     cluster.start()
@@ -54,11 +52,11 @@ def test_a_member_on_the_directory_of_a_single_node_acknowledges_nothing(make_cl
     assert (
         eventually(lambda: if_reachable(lambda: first.http.set_key("lost", 1).status), "it responds") == 503
     )
-    eventually(lambda: len(first.member_roles()) == 3, "it has added its peer list")
+    eventually(lambda: "separate_cluster" in first.problem_codes(), "it has met its peers")
     assert (first.http.set_key("lost", 1).status, first.http.get("/api/get/real").status) == (503, 503)
     assert first.store() == {"trial": 1}
     assert "not_replicated" not in first.problem_codes()
-    eventually(lambda: "separate_cluster" in first.log_text(), "it has probed its peers")
+    eventually(lambda: "separate_cluster" in first.log_text(), "it logs the reason")
     assert first.problem_codes().count("separate_cluster") == 1
     assert "restart it on the right one" in first.why()["reasons"][0]["advice"]
     assert "client members" not in str(first.why()), "it refuses membership changes"
@@ -70,7 +68,7 @@ def test_a_member_on_the_directory_of_a_single_node_acknowledges_nothing(make_cl
 
 
 @pytest.mark.full
-def test_the_loss_of_a_joined_member_is_not_blamed_on_the_data_directory(tmp_path):
+def test_the_loss_of_another_member_is_not_blamed_on_the_data_directory(tmp_path):
     ports = dict(zip("ab", free_ports(2), strict=True))
     address = f"127.0.0.1:{ports['a']}"
 
@@ -81,10 +79,14 @@ def test_the_loss_of_a_joined_member_is_not_blamed_on_the_data_directory(tmp_pat
         explanation = run_client(address, "why").out
         return explanation if "a has no leader" in explanation else None
 
-    first = start("a", "--single")
-    second = start("b", "--join", address)
+    peers = ",".join(f"{name}=127.0.0.1:{port}" for name, port in ports.items())
+    first = start("a", "--peers", peers)
+    second = start("b", "--peers", peers)
     try:
-        eventually(lambda: run_client(address, "members", "list").out.count(" voter ") == 2, "both vote")
+        eventually(lambda: run_client(address, "set", "k", "1").code == 0, "both vote")
+        first.kill()
+        first = start("a", "--single")
+        eventually(lambda: "started_as_single" in run_client(address, "why").out, "it names the restart")
         second.kill()
         assert "data directory" not in eventually(explain_outage, "a has lost its quorum")
 

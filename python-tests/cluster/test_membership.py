@@ -269,9 +269,12 @@ def test_the_first_member_of_a_grown_cluster_loses_its_disk(make_cluster: MakeCl
     first = cluster[0]
     first.http.set_key("k", "kept").ok()
     joined = [start_joining_node(cluster, name) for name in ("node_1", "node_2")]
+    first.stop()
+    first.start()
     everyone = voters("node_0", "node_1", "node_2")
     # Until then, the cluster may need the first member.
-    eventually(lambda: all("has added this node" in node.log_text() for node in joined), "both are members")
+    for node in joined:
+        wait_for_roles(node, everyone)
     first.kill()
     first.wipe()
     cluster.nodes[:] = [first]
@@ -445,7 +448,7 @@ class WriteGapProbe:
 
 @pytest.mark.full
 def test_a_learner_that_never_started_gets_its_vote_later(make_cluster: MakeCluster) -> None:
-    node = make_cluster(1).start()[0]
+    node = make_cluster(2).start()[0]
     node.wait_healthy()
     members = ["client", "members", "--endpoints", node.address, "--timeout", "1000"]
     raft_server(*members, "add", "later", f"127.0.0.1:{free_ports(1)[0]}", "--learner")

@@ -5,7 +5,7 @@ import os
 import shlex
 from pathlib import Path
 
-from raft_harness import Cluster, JoiningNode, eventually
+from raft_harness import Cluster, JoiningNode, MakeCluster, eventually
 from raft_harness.browser import NARROW, Dashboard
 from raft_harness.browser_fixtures import MakeDashboardServer, OpenDashboard
 from raft_harness.cli import raft_server, run
@@ -200,3 +200,15 @@ def test_keys_are_found_by_search_and_in_a_tree(
     # One request deletes at most 100,000 keys.
     for prefix in ("users/0", "users"):
         http.post("/api/delete", {"prefix": prefix}).ok()
+
+
+def test_adding_a_voter_to_a_single_node_names_the_restart(
+    make_cluster: MakeCluster, open_dashboard: OpenDashboard
+) -> None:
+    dashboard = open_dashboard(make_cluster(1).start()[0]).wait_health("ok")
+    dashboard.find("#manage").click()
+    address = f"127.0.0.1:{free_ports(1)[0]}"
+    choose(dashboard, "Add", name="new", address=address)
+    dashboard.wait_text("#manage-preview", f"restart it with --join {address}", whole=False)
+    confirm(dashboard)
+    dashboard.wait_text("#manage-outcome:visible", f"restart node_0 with --join {address}", whole=False)

@@ -254,17 +254,7 @@ def restore_the_backup(site: Site) -> None:
     assert "Stop all old nodes" in advice
     assert f"peers={json.dumps({first.name: first.address})}" in advice
 
-    # The operator overlooks the next step at first.
-    assert f"Start {first.name} there once with `peers`" in first.refusal(SECOND_RELEASE, site.peers)
-
-    manual(BACKUPS, "On this host only, shorten the `peers` that it passes to `RaftNode`")
-    alone = manual(BACKUPS, '{"node_0": "127.0.0.1:12000"}').replace("127.0.0.1:12000", first.address)
-    first.start(SECOND_RELEASE, json.loads(alone))
-    manual(BACKUPS, "Wait until the node is ready, and then stop it")
-    first.await_ready()
-    first.stop()
-
-    manual(BACKUPS, "**Start all nodes with their usual settings,** the restored one first.")
+    manual(BACKUPS, "**Start all nodes with their usual settings,** in any order.")
     for host in site.hosts:
         host.start(SECOND_RELEASE, site.peers)
     manual(BACKUPS, "The restore is complete when all nodes are voters")

@@ -121,14 +121,10 @@ class Store:
 class RaftStore(Store):
     """Our nodes, with the options of docs/migration/kubernetes.md."""
 
-    def __init__(self, directory: Path, kubeadm: Kubeadm) -> None:
-        super().__init__(directory, kubeadm)
-        self.founders = FOUNDERS
-
     def command(self, host: str) -> list[str | Path]:
         files = self.kubeadm.member_files(host)
-        if host in self.founders:
-            cluster = flags(peers=",".join(f"{name_of(one)}={one}:2379" for one in self.founders))
+        if host in FOUNDERS:
+            cluster = flags(peers=",".join(f"{name_of(one)}={one}:2379" for one in FOUNDERS))
         else:
             others = ",".join(f"{one}:2379" for one in self.members if one != host)
             cluster = flags(join=others, advertise=f"{host}:2379")
@@ -144,14 +140,14 @@ class RaftStore(Store):
         return [server_binary(), name_of(host), "2379", *cluster, *options, *switches]
 
     def restore(self, backup: Path) -> None:
-        """Replaces the stopped cluster with a new one of a single member."""
+        """Replaces the stopped cluster with a new one, whose first member has the backup."""
         host = FOUNDERS[0]
         self.directory /= "restored"
         self.directory.mkdir()
-        self.founders, self.members = [host], [host]
+        self.members = list(FOUNDERS)
         data = self.directory / name_of(host)
         run(server_binary(), "restore", backup, name_of(host), f"{host}:2379", "--data-dir", data)
-        self.start(host)
+        self.start(*FOUNDERS)
 
     def take_over(self, etcd: Store) -> None:
         """Replaces a running etcd on the same addresses, in the steps of docs/migration/kubernetes.md."""
@@ -167,9 +163,6 @@ class RaftStore(Store):
             run(*server, "backup", "--endpoints", STAGING, "--output", imported)
         etcd.close()
         self.restore(imported)
-        for host in FOUNDERS[1:]:
-            self.members.append(host)
-            self.start(host)
 
     @contextmanager
     def _staging_node(self) -> Iterator[list[str | Path]]:

@@ -83,19 +83,21 @@ def test_a_restored_backup_is_the_state_at_one_index(make_cluster: MakeCluster, 
         for name, port in zip(("node_1", "node_2"), free_ports(2), strict=True):
             joining = JoiningNode(new, name, port)
             joining.start()
-            new.nodes.append(joining)
-            eventually(partial(votes, new, joining), f"{joining} votes")
+            new.nodes.append(joining.wait_healthy())
+        # Its list of peers names all three now, so it lets them vote.
+        new[0].stop()
+        for node in new.start():
+            eventually(partial(votes, new, node), f"{node} votes")
         assert new.assert_stores_equal().keys() == expected | {"more"}
         assert {node.status()["cluster_id"] for node in new} == {told["cluster_id"]}
         new[0].kill()
         new[1].set_eventually("without the first", 1)
-        # Its list of peers names all three now, as those of the other two may.
         new[0].start().wait_healthy()
         assert new.assert_stores_equal()["without the first"] == 1
 
 
 def test_one_backup_on_three_hosts(make_cluster: MakeCluster, tmp_path: Path) -> None:
-    """Each directory would become a separate cluster, and all would report that they are healthy."""
+    """Each directory is a cluster of its own, so none may serve until the others are empty."""
     old = make_cluster(1).start()
     old[0].set_eventually("k", "v")
     backup = tmp_path / "backup"
@@ -104,21 +106,12 @@ def test_one_backup_on_three_hosts(make_cluster: MakeCluster, tmp_path: Path) ->
     new = make_cluster(3)
     for node in new:
         restore(backup, node)
-        for _ in range(2):
-            refused = run(node.command(), directory=new.directory).one_line_error()
-            others = " and ".join(other.node_id for other in new.others(node))
-            assert f"it is a cluster of its own, without {others}." in refused
-            assert f"--peers {node.node_id}={node.address}" in refused
-            assert "Stop all old nodes" in refused
-            assert "restart it with the usual --peers" in refused
-    joining = JoiningNode(new, "node_1", new[1].port)
-    refused = run(joining.command(), directory=new.directory).one_line_error()
-    assert "start it with an empty data directory" in refused
-    alone = Cluster(new.directory, 1)
-    alone.nodes = [Node(alone, "node_0", new[0].port)]
-    with alone:
-        assert alone.start()[0].store() == {"k": "v"}
+        node.start()
+    for node in new:
+        eventually(lambda node=node: "separate_cluster" in node.problem_codes_if_reachable(), "it says why")
+        assert node.http.set_key("k", "lost").status == 503
     for node in new.others(new[0]):
+        node.kill()
         node.wipe()
     assert new.start().assert_stores_equal() == {"k": "v"}
     eventually(lambda: all(votes(new, node) for node in new), "all are voters")

@@ -80,12 +80,16 @@ def test_the_intact_node_stops_and_keeps_its_branch(cluster, tmp_path):
             lambda: not any(node.problem_codes_if_reachable() for node in cluster),
             "no node reports a problem",
         )
-        done = raft_server("recover", "--data-dir", str(rescue[0].data), "--peers", rescue.peers, "--yes")
+        options = "--data-dir", rescue[0].data, "--peers", rescue.peers, "--force", "--yes"
+        done = raft_server("recover", *options)
         assert done.code == 0, done
         assert eventually(lambda: read(rescue.start()[0]), "the lost branch is readable") == "lost"
 
 
 def grow(cluster):
+    """Stops the first node, whose next start lists the two new ones."""
+    if cluster[0].running:
+        cluster[0].stop()
     cluster.nodes += [JoiningNode(cluster, f"node_{n}", port) for n, port in enumerate(free_ports(2), 1)]
     return cluster.nodes[1:]
 

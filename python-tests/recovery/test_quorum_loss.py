@@ -180,6 +180,8 @@ def test_hosts_that_contacted_the_old_cluster_join_the_new_one(make_cluster: Mak
             joining.start()
             new.nodes.append(joining)
             joining.wait_healthy()
+        new[0].stop()
+        new.start()
         eventually(lambda: {m["role"] for m in members(new[0])} == {"voter"}, "all of them vote")
         assert len(members(new[0])) == 3
         assert new.assert_stores_equal() == written
@@ -210,6 +212,9 @@ def test_old_data_does_not_join_the_new_cluster(make_cluster: MakeCluster) -> No
         back.wipe()
         back.start()
         back.wait_healthy()
+        new.nodes.append(back)
+        new[0].stop()
+        new.start()
         eventually(lambda: [m["role"] for m in members(new[0])] == ["voter"] * 2, "it is a member")
         # A member of a live cluster stays in it, whatever --join points to.
         back.kill()

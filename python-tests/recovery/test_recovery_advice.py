@@ -58,6 +58,11 @@ def compare(*nodes: Node) -> CommandResult:
 def start_as_printed(cluster: Cluster, done: CommandResult) -> None:
     """Follows the output of `recover`."""
     assert done.code == 0, done
+    if sole := re.search(r"the usual --peers, the others on empty data directories. (\w+) adds", done.out):
+        for node in cluster.others(cluster.by_id(sole[1])):
+            shutil.rmtree(node.data, ignore_errors=True)
+        cluster.start()
+        return
     for command, node_id in re.findall(r"(\S+ (node_\d) \d+ --peers .*)", done.out):
         start_with(cluster.by_id(node_id), [*shlex.split(command)])
     for node in cluster.others(*cluster.alive):
@@ -119,6 +124,8 @@ def test_a_held_cluster_is_restored_from_images_of_different_ages(
     assert "unable to vote: node_0, node_1." in report
     assert "MAY BE LOST" in report
     assert "nothing is lost" not in report
+    assert "start the nodes without --max-cluster-version" in report
+    cluster.arguments = []
     recover(cluster, *cluster.nodes[first_kept:])
     assert_recovered(cluster, 2)
 
@@ -188,10 +195,12 @@ def test_a_member_of_the_old_cluster_returns_after_a_recovery(filled: Cluster) -
     recover(filled, filled[0])
     assert_recovered(filled)
     filled.nodes.append(late)
-    advice(late.start(), "removed", "directories aside, and start them with --join.*keep the new cluster")
+    advice(late.start(), "separate_cluster", "To keep the new cluster, .* aside, and start it again")
     late.kill()
     move_away(late)
-    join(late, filled[0].address)
+    address = advice(late.start(), "not_added", r"restart it with --join (\S+) instead")[1]
+    late.kill()
+    join(late, address)
     assert_recovered(filled)
 
 
@@ -276,11 +285,10 @@ def test_the_only_member_is_restored_and_grows(make_cluster: MakeCluster, tmp_pa
     move_away(node)
     cluster.nodes += [Node(cluster, f"node_{n}", port) for n, port in enumerate(free_ports(2), 1)]
     done = raft_server("restore", backup, node.node_id, node.address, "--data-dir", node.data)
-    start_with(node, [*shlex.split(printed("once alone: (.*)", done.out))])
-    assert "Once it is ready, restart it with the usual peers" in done.out
+    assert "Start all nodes with the usual --peers, the others on empty data directories" in done.out
+    start_with(node, [*shlex.split(printed("alone instead: (.*)", done.out))])
     node.wait_healthy().kill()
     del node.command
-    assert "start the other members with the same peers, on empty data directories" in done.out
     assert_recovered(cluster.start())
     node.kill()
     assert_recovered(cluster.start())

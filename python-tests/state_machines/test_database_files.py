@@ -12,7 +12,7 @@ import pytest
 from raft_harness import TIMEOUT, eventually
 from raft_harness.cli import raft_server
 from raft_harness.ports import free_ports
-from raft_harness.python_binding import make_leader, run, solo
+from raft_harness.python_binding import run, solo
 from raft_py import ConfigError, DiskFullError, NotRunningError, RaftError, RaftNode, latest, replicated
 from raft_py.database import Database
 
@@ -248,9 +248,9 @@ def test_a_member_gets_the_database_in_a_snapshot(tmp_path: Path, monkeypatch: p
             second.add(2)
             assert latest(second).seeds() == [1, 2]
             assert len(list(temporary.iterdir())) == 1
-            eventually(lambda: all(one["role"] == "voter" for one in node.members()["members"]), "it votes")
-            make_leader(node, "second")
+            node.add_member("second", member.address, replaces="solo")
             member.snapshot()
+            joining["join"] = [member.address]
             with RaftNode("third", ports[1], data_dir=tmp_path / "third", state_machine=third, **joining):
                 assert latest(third).seeds() == [1, 2]
                 assert list(tmp_path.glob("third/snapshot-*"))

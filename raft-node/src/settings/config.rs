@@ -368,7 +368,7 @@ impl Config {
     }
 
     /// Creates the configuration of a cluster with one node, which stores nothing and listens on a free port
-    /// of this host. This is for tests; further nodes can [`join`](Config::join) it.
+    /// of this host. This is for tests; further nodes can [`join`](Config::join) it as learners.
     #[must_use]
     pub fn for_tests(node_id: NodeId) -> Config {
         // The whole log is in memory, and a test has several nodes.

@@ -317,11 +317,11 @@ fn a_watch_outlasts_an_outage() {
 }
 
 #[test]
-fn a_member_can_be_added_before_it_is_started() {
+fn a_member_can_be_replaced_before_its_successor_is_started() {
     let solo = SingleNodeCluster::start();
     let port = free_ports(1).to_string();
     let address = format!("127.0.0.1:{port}");
-    let output = solo.client(&["members", "add", "later", &address, "--timeout", "1500"]);
+    let output = solo.client(&["members", "replace", "solo", "later", &address, "--timeout", "1500"]);
     let text = stderr(&output);
     assert_eq!((output.status.code(), stdout(&output).as_str()), (Some(3), ""), "it is not done: {text}");
     assert!(text.contains("later is a learner and votes once it has started"), "{text}");
@@ -331,8 +331,8 @@ fn a_member_can_be_added_before_it_is_started() {
     let words: Vec<&str> = arguments.split(' ').chain(["--ephemeral"]).collect();
     let _later = RunningCommand::start(command(solo.directory.path(), &words));
     wait_until("it votes", || {
-        let members = solo.json(&["members"]);
-        let roles = members["members"].as_array().unwrap().iter().map(|member| member["role"].clone());
-        roles.collect::<Vec<_>>() == ["voter", "voter"]
+        let listed = client(solo.directory.path(), &address, &["members", "list"]).output().unwrap();
+        let listed = stdout(&listed);
+        listed.contains(" voter ") && !listed.contains("solo")
     });
 }

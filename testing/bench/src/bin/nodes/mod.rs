@@ -1,6 +1,7 @@
 //! Three nodes of `raft-node` in this process, without data on disk.
 
 use std::collections::BTreeMap;
+use std::net::TcpListener;
 use std::time::Duration;
 
 use raft_node::core::consensus::Timing;
@@ -10,7 +11,7 @@ use tokio::time::sleep;
 
 const PAUSE: Duration = Duration::from_millis(10);
 
-/// Starts the nodes with `start`, and waits until all are members. They do not record, because state machines
+/// Starts the nodes with `start`, and waits until all are ready. They do not record, because state machines
 /// of your own are not recorded either.
 ///
 /// # Errors
@@ -24,19 +25,32 @@ pub(crate) async fn start(
         election_timeout_max: Duration::from_secs(4),
         ..Timing::default()
     };
-    let config = |id: &str| {
-        let id = NodeId::new(id).expect("a letter is an ID");
-        Config { record_mib: 0, timing, ..Config::for_tests(id) }
-    };
-    let mut nodes = vec![start(config("a"))?];
-    for id in ["b", "c"] {
-        let join = vec![nodes[0].config().advertised()];
-        nodes.push(start(Config { join, peers: BTreeMap::new(), ..config(id) })?);
-        while nodes[0].members().members.len() < nodes.len() {
+    let ports = free_ports().expect("loopback has free ports");
+    let ids = ["a", "b", "c"].map(|id| NodeId::new(id).expect("a letter is an ID"));
+    let addresses = ports.map(|port| format!("127.0.0.1:{port}"));
+    let peers: BTreeMap<NodeId, String> = ids.iter().cloned().zip(addresses).collect();
+    let mut nodes = Vec::new();
+    for (id, port) in ids.into_iter().zip(ports) {
+        nodes.push(start(Config {
+            port,
+            peers: peers.clone(),
+            record_mib: 0,
+            timing,
+            ..Config::for_tests(id)
+        })?);
+    }
+    for node in &nodes {
+        while node.ready(Duration::from_secs(1)).await.is_err() {
             sleep(PAUSE).await;
         }
     }
     Ok(nodes)
+}
+
+fn free_ports() -> std::io::Result<[u16; 3]> {
+    let bind = || TcpListener::bind("127.0.0.1:0");
+    let [a, b, c] = [bind()?, bind()?, bind()?];
+    Ok([a.local_addr()?.port(), b.local_addr()?.port(), c.local_addr()?.port()])
 }
 
 /// Waits until one of the nodes leads, and returns it.
