@@ -12,7 +12,7 @@ use crate::NodeBuilder;
 use crate::api::error::RequestError;
 use crate::blocking::tests::{explain_json, status_json};
 use crate::blocking::{Administration, AppClient, Call, FailureCode, Node, Replicated};
-use crate::client::ClientConfig;
+use crate::client::{ClientConfig, NewMember};
 use crate::settings::config::{Config, Storage};
 
 mod errors;
@@ -590,11 +590,13 @@ fn a_test_needs_no_port_and_no_directory() {
     let mut leadership = first.node().leadership();
     let now = leadership.next().unwrap();
     assert!(now.is_leader && now.leader_id == Some(NodeId::new("a").unwrap()), "{now:?}");
-    until("b votes", || {
-        let status: serde_json::Value = serde_json::from_str(&status_json(&first.node().store())).unwrap();
-        let members = status["members"].as_array().unwrap();
-        members.iter().any(|member| member["node_id"] == "b" && member["role"] == "voter")
-    });
-    first.node().transfer(Some("b"), patient()).unwrap();
-    assert!(leadership.any(|now| now.leader_id == Some(NodeId::new("b").unwrap())));
+    let address = second.node().inner().config().advertised();
+    let held = first.node().promote_member("b", patient()).unwrap_err();
+    assert_eq!(held.code, FailureCode::Conflict);
+    assert!(held.message.contains("restart a with") && held.message.contains(&address), "{held}");
+    let replaces = Some("a".to_owned());
+    let successor = NewMember { node_id: "b".to_owned(), address, replaces, ..Default::default() };
+    first.node().add_member(&successor, patient()).unwrap();
+    assert!(leadership.any(|now| !now.is_leader));
+    assert!(second.node().leadership().any(|now| now.is_leader));
 }

@@ -101,7 +101,7 @@ class RaftNode(Store):
             peers: the names of all members including this one, each with the `HOST:PORT` at which the others
                 reach it. The default cluster is node_0 to node_2 at 127.0.0.1:12000 to 12002.
             join: `HOST:PORT` of members of a running cluster that should add this node, instead of `peers`.
-            single: start a cluster of only this node, instead of `peers`. To grow it, restart it with `peers`.
+            single: start a cluster of only this node. To grow it, restart it with `peers` instead.
             host: the address to listen on; 127.0.0.1 by default.
             advertise: the `HOST:PORT` at which others reach this node, if it differs from the address to
                 listen on.
