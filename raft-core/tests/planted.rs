@@ -31,6 +31,7 @@ fn scenarios() -> Vec<(String, String)> {
             let name = path.file_stem()?.to_str()?.to_owned();
             let is_one = [
                 "admission_",
+                "formation_",
                 "members_",
                 "snapshot_",
                 "rollback_",
@@ -65,6 +66,7 @@ fn every_membership_read_snapshot_and_disk_bug_is_caught() {
         Bug::OF_INSTALLING,
         Bug::OF_DISKS,
         Bug::OF_SOLE_VOTERS,
+        Bug::OF_FORMATION,
         Bug::OF_SLOW_MEMBERS,
         Bug::OF_FOLLOWER_READS,
     ]

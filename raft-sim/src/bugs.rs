@@ -25,6 +25,17 @@ pub fn forced_for(bug: Bug) -> &'static [Fault] {
         | Bug::TermIdIgnored
         | Bug::QuorumNotReadmitted
         | Bug::HandshakeReportIgnored
+        | Bug::StandaloneServerPromotes
+        | Bug::InitialMembersNotAwaited
+        | Bug::PeerListNotAwaited
+        | Bug::ConflictingDataIgnored
+        | Bug::VotesCountedWhileAwaiting
+        | Bug::RecoveredVoterIgnored
+        | Bug::AbstentionEndsAtDisconnect
+        | Bug::RunningQuorumAbstains
+        | Bug::RecoveredBesideQuorum
+        | Bug::JoinedClusterIgnored
+        | Bug::WipedStandaloneServes
         | Bug::PeerListNotAsked
         | Bug::SeparateClusterServes
         | Bug::GrownMinorityServes

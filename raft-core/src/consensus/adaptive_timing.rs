@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Configuration, Consensus, DiskReport, Member, RoleState, Timing};
 use crate::extension::Extension;
-use crate::types::{Level, NodeId, Term, Time};
+use crate::types::{ClusterId, Incarnation, Level, NodeId, Term, Time};
 
 /// A link's round-trip time is the shortest of this many measurements, so that one pause does not count.
 const ROUND_TRIP_SAMPLES: usize = 5;
@@ -79,7 +79,7 @@ pub enum Observation {
     DialFailed { peer: NodeId, address: String },
     /// A peer's cluster was recovered from another one. Its `Handshake` follows.
     #[doc(hidden)]
-    Recovered { peer: NodeId, disk: crate::types::Incarnation, from: crate::types::ClusterId },
+    Recovered { peer: NodeId, disk: Incarnation, from: ClusterId },
 }
 
 /// Recent round trips, syncs and stalls.
@@ -226,7 +226,7 @@ impl Consensus {
                 self.handle_disk_report(&peer, address, &report)
             }
             Observation::DialFailed { peer, address } => self.handshakes.failed(peer, address),
-            Observation::Recovered { peer, disk, from } => self.handshakes.note_successor(peer, disk, from),
+            Observation::Recovered { peer, disk, from } => self.handshakes.note_recovered(peer, disk, from),
         }
     }
 

@@ -53,7 +53,7 @@ impl Consensus {
             return;
         }
         self.admit_if_recorded();
-        if self.awaits_handshakes() {
+        if self.abstains() {
             return;
         }
         self.campaign_for_readmission();
@@ -154,7 +154,7 @@ impl Consensus {
     fn count_votes(&mut self) {
         let (RoleState::PreCandidate(votes) | RoleState::Candidate(votes)) = &self.role else { return };
         let has_majority = self.configuration().has_majority(|id| votes.granted.contains(id));
-        if !has_majority || self.awaited_peers().next().is_some() {
+        if !has_majority || self.awaits_peers() {
             return;
         }
         let transfer = votes.transfer;

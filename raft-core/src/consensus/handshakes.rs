@@ -4,13 +4,11 @@
 //! member's next attempt to connect may come after several restored servers have elected a leader. So the
 //! response to each handshake carries a [`DiskReport`], and a server that has just started neither campaigns
 //! nor votes until it has tried to connect to every voter, or follows a leader. A sole voter tries its peer
-//! list instead.
+//! list instead. A closed port costs no time, and a host without power one connection timeout.
 //!
 //! A voter's address may also lead to a cluster that was recovered from this one. A server that has just
 //! started then takes no part in elections, until another disk responds there. It does not resume when the
 //! connection ends, because the recovered server may only be restarting. A running quorum is never stopped.
-//!
-//! A closed port costs no time, and a host without power one connection timeout.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
@@ -42,8 +40,9 @@ pub(super) struct Handshakes {
     responded: BTreeMap<NodeId, Option<(String, Incarnation)>>,
     /// The addresses at which an attempt has failed, before the first leader.
     failed: BTreeSet<(NodeId, String)>,
-    /// The peers whose cluster was recovered from another one, with their disk and that cluster.
-    successors: BTreeMap<NodeId, (Incarnation, ClusterId)>,
+    /// The peers that have named a cluster from which theirs was recovered, before the first leader. Each has
+    /// its disk and that cluster.
+    recovered: BTreeMap<NodeId, (Incarnation, ClusterId)>,
 }
 
 impl Handshakes {
@@ -51,8 +50,10 @@ impl Handshakes {
         self.are_reported
     }
 
-    pub(super) fn note_successor(&mut self, peer: NodeId, disk: Incarnation, of: ClusterId) {
-        self.successors.insert(peer, (disk, of));
+    pub(super) fn note_recovered(&mut self, peer: NodeId, disk: Incarnation, from: ClusterId) {
+        if !self.has_had_leader {
+            self.recovered.insert(peer, (disk, from));
+        }
     }
 
     pub(super) fn failed(&mut self, peer: NodeId, address: String) {
@@ -64,6 +65,7 @@ impl Handshakes {
     pub(super) fn note_leader(&mut self) {
         self.has_had_leader = true;
         self.failed.clear();
+        self.recovered.clear();
     }
 
     /// Whether the last handshake with a peer was at this address, and showed this disk.
@@ -114,14 +116,21 @@ impl Consensus {
     #[doc(hidden)]
     #[must_use]
     pub fn recovered_voter(&self) -> Option<&NodeId> {
-        let Handshakes { has_had_leader, successors, .. } = &self.handshakes;
-        let members = self.configuration();
-        let has_its_place = |(id, (disk, of)): &(&NodeId, &(Incarnation, ClusterId))| {
-            let is_there =
-                members.member(id).is_some_and(|it| self.handshakes.has_found(id, &it.address, *disk));
-            !has_had_leader && self.cluster_id == Some(*of) && members.votes(id) && is_there
-        };
-        successors.iter().find(has_its_place).map(|(id, _)| id)
+        let mut recovered = self.handshakes.recovered.iter();
+        let found = recovered
+            .find(|(id, (disk, from))| self.cluster_id == Some(*from) && self.has_found_voter(id, *disk));
+        found.map(|(id, _)| id)
+    }
+
+    /// Whether the last handshake with a voter was at its configured address, and showed this disk.
+    fn has_found_voter(&self, id: &NodeId, disk: Incarnation) -> bool {
+        let voter = self.configuration().member(id).filter(|_| self.configuration().votes(id));
+        voter.is_some_and(|voter| self.handshakes.has_found(id, &voter.address, disk))
+    }
+
+    /// Whether this server neither campaigns nor votes, because of missing handshakes or of their results.
+    pub(super) fn abstains(&self) -> bool {
+        self.awaits_handshakes() || self.recovered_voter().is_some()
     }
 
     /// Whether a voter that this server has not tried to reach yet may know that its disk was rolled back.
@@ -140,6 +149,5 @@ impl Consensus {
         (self.is_waiting_to_be_added() && !self.knows_configuration())
             || self.others().iter().any(|id| self.configuration().votes(id) && is_untried(id))
             || self.possible_voters().any(is_untried)
-            || self.recovered_voter().is_some()
     }
 }

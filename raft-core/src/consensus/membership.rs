@@ -401,6 +401,7 @@ impl Consensus {
         self.admission.is_admitted()
             && self.knows_configuration()
             && self.may_bootstrap()
+            && !self.defers_campaign()
             && !self.is_waiting_for_its_cluster()
             && !reported
             && (self.configuration().votes(&self.id) || committed.votes(&self.id))

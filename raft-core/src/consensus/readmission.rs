@@ -97,7 +97,7 @@ impl Consensus {
         !self.admission.is_suspended()
             && !has_later_members
             && self.knows_configuration()
-            && !self.awaits_handshakes()
+            && !self.abstains()
             && !self.disk.is_hung()
             && self.active_leader().is_none()
             && self.log.is_up_to_date(last.term, last.index)

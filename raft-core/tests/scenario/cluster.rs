@@ -11,7 +11,7 @@ use raft_core::parts::{Address, CompositeMachine, Object};
 use raft_core::replica::{
     Action, CallReply, Event, Notice, Options, RecoveredState, Replica, Reply, Role, SnapshotEvery, Token,
 };
-use raft_core::types::{Incarnation, Level, NodeId, Time};
+use raft_core::types::{ClusterId, Incarnation, Level, NodeId, Time};
 
 use super::disk::{Disk, LOG, UnsyncedWrites};
 use super::invariants::Invariants;
@@ -39,6 +39,8 @@ pub(crate) struct Node {
     pub(crate) object: Option<Memory>,
     /// Whether it has its members' addresses, reports handshakes and adapts its timeouts, as a node does.
     pub(crate) dials: bool,
+    /// The cluster from which this server's was recovered, until its disk is wiped.
+    pub(crate) recovered_from: Option<ClusterId>,
     /// Whether the invariants, which hold within one history, ignore this server.
     pub(crate) is_separate: bool,
     /// The number of the current process, from 1.
@@ -63,6 +65,7 @@ impl Node {
             memory: Memory::default(),
             object: None,
             dials: false,
+            recovered_from: None,
             is_separate: false,
             life: 0,
             level: Level::FIRST,
@@ -86,6 +89,9 @@ impl Node {
         if self.dials {
             replica.use_routes(BTreeMap::new());
             replica.enable_adaptive_timing();
+        }
+        if self.dials && self.members.len() == 1 {
+            replica.set_standalone();
         }
         replica
     }
@@ -245,6 +251,7 @@ impl Cluster {
 
     /// Replaces the server's disk by an empty one.
     pub(crate) fn wipe(&mut self, id: &NodeId) {
+        self.node(id).recovered_from = None;
         self.invariants.before_wipe(&self.nodes[id]);
         let node = self.node(id);
         assert!(node.replica.is_none(), "{id} is running");
@@ -373,6 +380,12 @@ impl Cluster {
     fn connected(&mut self, from: &NodeId, to: &NodeId) {
         if let Some(acceptor) = self.replica(to) {
             let report = Box::new(acceptor.consensus().disk_report(self.nodes[from].level));
+            if let Some(old) = self.nodes[to].recovered_from {
+                self.observe(
+                    from,
+                    Observation::Recovered { peer: to.clone(), disk: report.incarnation, from: old },
+                );
+            }
             self.observe(
                 from,
                 Observation::Handshake { peer: to.clone(), address: format!("{to}:1"), report },

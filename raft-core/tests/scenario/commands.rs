@@ -25,6 +25,7 @@
 //! | `upgrade n1`, `downgrade n1` | the server's next start uses the latest release, or the first |
 //! | `kill n1`, `restart n1`, with `members=n1,n2`, `address=h:1` | ends a process, and starts one |
 //! | `restart n1 waits=2s` | the same: it waits so long before it founds a cluster alone |
+//! | `restart n1 with=dials`, `without=dials` | the same; without them, it forms clusters as 0.12.0 does |
 //! | `put n1 x=1`, `delete n1 x`, `open n1 session=c`, `get n1 x`, `get n1 x stale` | clients' requests |
 //! | `transfer n1`, `transfer n1 n2`, with `within=1s` | an operator asks n1 to transfer leadership |
 //! | `snapshot n1`, with `within=1s` | an operator asks n1 for a snapshot |
@@ -35,6 +36,7 @@
 //! | `forge n1 n2 timeout-now term=1`, `forge n2 n1 task request=1` | the same |
 //! | `forge n1 n2 diverged term=1`, with `index=1` | the same, with the sender's own hash or another index |
 //! | `forge n2 n1 welcome` | the same: welcomes n1 as if n2 had a record of it |
+//! | `forge n2 n1 removed index=2` | the same: tells n1 that the configuration at this index lacks it |
 //! | `forge n2 n1 received term=1 snapshot=3/1 bytes=0` | the same: reports how much of a snapshot n2 has |
 //! | `state`, `log`, `terms`, `disk`, each also for one server; `queue`, `queue n1 n2` | prints |
 //! | `snapshots`, `snapshots n1` | prints the latest snapshot, and where the log begins |
@@ -55,13 +57,14 @@ use raft_core::entry::{ClientId, Command, Entry, Genesis, Payload, Sequence, Ses
 use raft_core::kv;
 use raft_core::log::{Identity, Record};
 use raft_core::message::{
-    AppendEntries, IncarnationSource, InstallReply, Message, RequestId, RequestVote, Round, SnapshotReceipt,
+    AppendEntries, HelloRejection, IncarnationSource, InstallReply, Message, RequestId, RequestVote, Round,
+    SnapshotReceipt,
 };
 use raft_core::replica::{Call, Consistency, Event, Role, Task, Token};
 use raft_core::types::{Applied, ClusterId, EntryId, HardState, Level, LogIndex, NodeId, Term};
 
 use super::arguments::{Arguments, duration, number};
-use super::cluster::{Cluster, ScenarioEvent, object_address};
+use super::cluster::{Cluster, Node, ScenarioEvent, object_address};
 use super::describe;
 use super::disk::UnsyncedWrites;
 use super::members;
@@ -324,16 +327,7 @@ impl Scenario {
                 }
             }
             "restart" => {
-                if let Some(members) = words.named.get("members") {
-                    cluster.node(&id).members =
-                        members.split(',').map(|m| NodeId::new(m).expect("valid")).collect();
-                }
-                if let Some(address) = words.named.get("address") {
-                    (*address).clone_into(&mut cluster.node(&id).address);
-                }
-                if let Some(waits) = words.named.get("waits") {
-                    cluster.node(&id).waits = duration(waits)?;
-                }
+                change_settings(cluster.node(&id), words)?;
                 cluster.restart(&id);
             }
             _ => {
@@ -485,6 +479,10 @@ impl Scenario {
             let snapshot = EntryId { index, term: its_term };
             return Ok(Message::InstallReply(InstallReply { term, round, snapshot, received }));
         }
+        if words.plain.contains(&"removed") {
+            let index = LogIndex(words.number("index")?.unwrap_or_default());
+            return Ok(Message::HelloRejected(HelloRejection::Removed { index }));
+        }
         if words.plain.contains(&"welcome") {
             let to = words.node(2)?;
             let known = self.cluster()?.node(&to).incarnation;
@@ -564,6 +562,26 @@ impl Scenario {
         self.lines.append(&mut lines);
         Ok(())
     }
+}
+
+/// Applies the options of a `restart` command.
+fn change_settings(node: &mut Node, words: &Arguments<'_>) -> Outcome {
+    if let Some(members) = words.named.get("members") {
+        node.members = members.split(',').map(|m| NodeId::new(m).expect("valid")).collect();
+    }
+    if let Some(address) = words.named.get("address") {
+        (*address).clone_into(&mut node.address);
+    }
+    if let Some(waits) = words.named.get("waits") {
+        node.waits = duration(waits)?;
+    }
+    if words.named.get("with") == Some(&"dials") {
+        node.dials = true;
+    }
+    if words.named.get("without") == Some(&"dials") {
+        node.dials = false;
+    }
+    Ok(())
 }
 
 fn place_in(place: &str, waiting: usize) -> Result<usize, String> {

@@ -78,6 +78,7 @@ impl Scenario {
             node.disk.apply_all(&batch);
         }
         node.members = vec![id.clone()];
+        node.recovered_from = old.identity.cluster_id;
         // The invariants hold within one cluster.
         cluster.invariants = Invariants::default();
         Ok(())

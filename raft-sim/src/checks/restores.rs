@@ -1,10 +1,10 @@
-//! Invariants for restored disks, copies and reused names (`world/procedures.rs`):
+//! Invariants for restored disks, copies and reused names (`world/procedures.rs`, `world/formation.rs`):
 //!
 //! - *Durability.* If every restored server can dial a running member that has recorded its loss, no leader
 //!   lacks an acknowledged write that the disk of one of its voters holds, mounted or not.
 //! - *Intact members.* No copy, forked or superseded process changes the incarnation, role or address of an
 //!   intact member of a working quorum. The run also checks that these members keep serving.
-//! - *One cluster.* Once two clusters with the same members have met, only one acknowledges writes.
+//! - *One cluster.* Only one cluster acknowledges writes, and only on one branch of its history.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -30,16 +30,42 @@ pub(crate) struct RestoreChecks {
     pub(crate) durable: BTreeSet<u64>,
     /// The intact voters, by host.
     pub(crate) intact: BTreeMap<usize, IntactMember>,
-    /// The clusters that acknowledge writes, while only one may.
-    pub(crate) writable: Option<BTreeSet<ClusterId>>,
+    /// The cluster that acknowledges writes, while only one may.
+    pub(crate) writable: Option<WritableCluster>,
+}
+
+/// The only cluster that may acknowledge writes.
+#[derive(Debug, Default)]
+pub(crate) struct WritableCluster {
+    /// `None` until the first acknowledgement, if any cluster may be the one.
+    id: Option<ClusterId>,
+    /// The most writes that a server had applied when it acknowledged one. A restored sole voter that leads
+    /// has the same cluster id, but other writes.
+    writes: Vec<u64>,
+}
+
+impl WritableCluster {
+    pub(crate) fn with_id(id: Option<ClusterId>) -> WritableCluster {
+        WritableCluster { id, writes: Vec::new() }
+    }
+
+    fn check(&mut self, write: u64, replica: &Replica) {
+        let cluster = replica.consensus().cluster_id();
+        self.id = self.id.or(cluster);
+        let is_same_cluster = cluster.is_none() || cluster == self.id;
+        assert!(is_same_cluster, "One Cluster: a second cluster acknowledges the write {write}");
+        let is_same_branch = WriteList::numbers(replica).zip(&self.writes).all(|(own, known)| own == *known);
+        assert!(is_same_branch, "One Cluster: a second branch acknowledges the write {write}");
+        let known = self.writes.len();
+        self.writes.extend(WriteList::numbers(replica).skip(known));
+    }
 }
 
 impl RestoreChecks {
-    pub(crate) fn note_acknowledged(&mut self, write: u64, by: Option<ClusterId>) {
+    pub(crate) fn note_acknowledged(&mut self, write: u64, by: &Replica) {
         self.acknowledged.insert(write);
         if let Some(writable) = &mut self.writable {
-            writable.extend(by);
-            assert!(writable.len() <= 1, "One Cluster: a second cluster acknowledges the write {write}");
+            writable.check(write, by);
         }
     }
 

@@ -281,6 +281,12 @@ impl World {
         let acceptor = self.nodes[to].replica.as_ref().expect("it runs").consensus();
         let report = Box::new(acceptor.disk_report(self.nodes[from].release));
         self.note_rollback_report(from, (&peer, self.nodes[to].incarnation), &report.disks);
+        if let Some(&old) = self.disaster.as_ref().and_then(|disaster| disaster.recovered_from.get(&to)) {
+            self.observe(
+                from,
+                Observation::Recovered { peer: peer.clone(), disk: report.incarnation, from: old },
+            );
+        }
         self.observe(from, Observation::Handshake { peer: peer.clone(), address, report });
         self.enqueue_event(from, Event::Connected { peer });
     }

@@ -10,13 +10,13 @@
 //! - A leader is elected if all voters run with compatible logs, and each of them has one.
 //! - If a leader is left, all its members catch up, once the operator has wiped those that report a fork.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
 use raft_core::entry::{Command, Payload};
 use raft_core::replica::{Consistency, Event, Replica, Reply, Token};
-use raft_core::types::{Level, LogIndex, NodeId, Time};
+use raft_core::types::{ClusterId, Level, LogIndex, NodeId, Time};
 
 use super::World;
 use super::events::SimEvent;
@@ -47,7 +47,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 const STORE_FAULTS: [Fault; 5] =
     [Fault::StateBit, Fault::EntryBit, Fault::RotSnapshot, Fault::SnapshotCut, Fault::SnapshotGone];
 
-/// The state of such a run, or of one in `procedures.rs`.
+/// The state of such a run, or of one in `procedures.rs` or `formation.rs`.
 pub(super) struct Disaster {
     pub(super) rng: SeededRng,
     /// Earlier copies of each server's disk.
@@ -58,6 +58,11 @@ pub(super) struct Disaster {
     pub(super) checks: RestoreChecks,
     /// The hosts of the members. `None` unless the run consists of procedures.
     pub(super) members: Option<Vec<usize>>,
+    /// The hosts whose next processes are never standalone, and bootstrap without all their peers, as in
+    /// 0.12.0.
+    pub(super) without_formation_rules: BTreeSet<usize>,
+    /// The hosts whose disks were recovered, each with the old cluster.
+    pub(super) recovered_from: BTreeMap<usize, ClusterId>,
     requests: u64,
     /// The servers that have served a linearizable read.
     have_read: BTreeSet<usize>,
@@ -65,10 +70,10 @@ pub(super) struct Disaster {
 
 impl Disaster {
     pub(super) fn note_response(&mut self, node: &Node, token: Token, reply: &Reply) {
-        let cluster = node.replica.as_ref().and_then(|replica| replica.consensus().cluster_id());
+        let replica = node.replica.as_ref().expect("it responds");
         match reply {
             Reply::Found(_) => drop(self.have_read.insert(node.at)),
-            Reply::Done(_) => self.checks.note_acknowledged(token.0, cluster),
+            Reply::Done(_) => self.checks.note_acknowledged(token.0, replica),
             _ => {}
         }
     }
@@ -104,6 +109,8 @@ impl World {
             history: HistoryTree::default(),
             checks: RestoreChecks::default(),
             members: None,
+            without_formation_rules: BTreeSet::new(),
+            recovered_from: BTreeMap::new(),
             requests: 0,
             have_read: BTreeSet::new(),
         });

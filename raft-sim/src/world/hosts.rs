@@ -1,11 +1,12 @@
-//! The steps of which the procedures in `procedures.rs` consist: an operator's actions on hosts and members.
+//! The steps of which the procedures in `procedures.rs` and `formation.rs` consist: an operator's actions on
+//! hosts and members.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use raft_core::consensus::{Change, Consensus, MemberRole};
 use raft_core::replica::Task;
-use raft_core::types::{Incarnation, NodeId};
+use raft_core::types::{ClusterId, Incarnation, NodeId};
 
 use super::World;
 use super::node::Node;
@@ -134,6 +135,37 @@ impl World {
         self.disaster.as_ref()?.checks.last_acknowledged(self.nodes[at].replica.as_ref()?)
     }
 
+    pub(super) fn cluster_of(&self, at: usize) -> Option<ClusterId> {
+        self.consensus(at)?.cluster_id()
+    }
+
+    pub(super) fn has_leader(&self, at: usize) -> bool {
+        self.consensus(at).is_some_and(|consensus| consensus.leader().is_some())
+    }
+
+    /// Makes these hosts the members, and gives each of them a peer list of all.
+    pub(super) fn list_as_members(&mut self, hosts: &[usize]) {
+        let list = self.peer_list_of(hosts);
+        hosts.iter().for_each(|at| self.nodes[*at].peer_list = Some(list.clone()));
+        self.disaster().members = Some(hosts.to_vec());
+    }
+
+    /// Stops a host, and empties its data directory. Its settings stay.
+    pub(super) fn wipe_host(&mut self, at: usize) {
+        self.stop_host(at, CrashKind::Process);
+        let peer_list = self.nodes[at].peer_list.clone();
+        self.wipe(at);
+        self.nodes[at].peer_list = peer_list;
+        self.disaster().recovered_from.remove(&at);
+    }
+
+    /// Adds a host to the cluster of these hosts, as a learner that is to vote.
+    pub(super) fn add_member(&mut self, hosts: &[usize], new: usize) {
+        let id = self.nodes[new].id.clone();
+        let address = self.nodes[new].address.clone();
+        self.change_members(hosts, &Change::Add { id, address, learner_only: false, priority: 0 });
+    }
+
     fn leader_among(&self, hosts: &[usize]) -> Option<(usize, &Consensus)> {
         let running = hosts.iter().filter_map(|at| Some((*at, self.consensus(*at)?)));
         running.filter(|(_, it)| it.leadership().is_some()).max_by_key(|(_, it)| it.term())
@@ -224,5 +256,6 @@ impl World {
         }
         self.disaster().checks.intact.clear();
         self.disaster().checks.durable.clear();
+        self.disaster().checks.writable = None;
     }
 }

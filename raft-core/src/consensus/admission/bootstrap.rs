@@ -9,7 +9,7 @@
 //!
 //! A sole initial member has no witnesses. If it loses its disk after others have joined, nothing on its host
 //! shows that its cluster exists. So it waits before it bootstraps one. The others keep trying to connect,
-//! and inform it. If they cannot reach it in that time, there are two clusters.
+//! and inform it. They may come too late, which is why it does not let them vote (`formation.rs`).
 
 use core::time::Duration;
 
@@ -79,12 +79,9 @@ impl Consensus {
 
     /// Whether this server may lead a new cluster. It must have recorded `witnesses()` other voters first.
     /// Otherwise it could acknowledge a write and fail before it has vouched for a member that the others
-    /// then need. It must also await no listed peer (`formation.rs`).
+    /// then need. Always true once the log has a configuration.
     pub(in super::super) fn may_bootstrap(&self) -> bool {
-        // A member of an existing cluster still asks for pre-votes, so that the others record it.
-        let may_ask = self.admission.awaited_by.is_some() || self.awaited_peers().next().is_none();
-        may_ask
-            && (!self.is_first_member_without_log() || self.voters_met() > self.configuration().witnesses())
+        !self.is_first_member_without_log() || self.voters_met() > self.configuration().witnesses()
     }
 
     /// Whether this server has met all initial members. They vouch for each other only until the

@@ -3,7 +3,7 @@
 //! If its disk is restored from before the others joined, its log names it as the only voter, and it needs no
 //! other vote. Only its settings show that there are others: it was started to join them. So it does not
 //! start an election until it is told that no later cluster exists. If it was started with a peer list
-//! instead, it may also be about to grow. It then asks those peers before it leads (`handshakes.rs`).
+//! instead, it may also be about to grow. It then waits for those peers (`formation.rs`).
 //!
 //! The last voter of a cluster that has shrunk may have the same settings, and nobody left to ask. It knows
 //! that it has had other voters, and leads.

@@ -89,7 +89,29 @@ bugs! {
     TermIdIgnored,
     /// A server that was started to join others leads alone, from a disk that is older than they are.
     RestoredFirstMemberLeads,
-    /// A sole voter leads before it has tried to reach its peer list.
+    /// A standalone sole voter lets learners vote.
+    StandaloneServerPromotes,
+    /// A server with an empty log leads without all initial members.
+    InitialMembersNotAwaited,
+    /// A sole voter leads without all of its peer list.
+    PeerListNotAwaited,
+    /// A server with an empty log, or a sole voter, leads although a listed peer has conflicting data.
+    ConflictingDataIgnored,
+    /// A server that asks for votes while it awaits a peer leads once it has a majority.
+    VotesCountedWhileAwaiting,
+    /// An old member that restarts votes beside a recovered voter.
+    RecoveredVoterIgnored,
+    /// An old member votes again when its connection to a recovered voter ends.
+    AbstentionEndsAtDisconnect,
+    /// The members of a running quorum stop voting when they find a recovered voter.
+    RunningQuorumAbstains,
+    /// For the simulated operator: `recover` does not refuse while a missing member has a leader.
+    RecoveredBesideQuorum,
+    /// For the simulated node: a sole voter leads although its `--join` list is in another cluster.
+    JoinedClusterIgnored,
+    /// A wiped standalone server keeps serving its new cluster after the earlier one has reached it.
+    WipedStandaloneServes,
+    /// A sole voter leads before it has tried to reach the learners that have never responded.
     PeerListNotAsked,
     /// A restored sole voter that has added its peer list ignores their reports of the rollback.
     UnconfirmedMemberIgnored,
@@ -220,7 +242,7 @@ bugs! {
     UncommittedRemovalReported,
     /// A server with a log infers its removal from a peer's configuration, which may not be committed.
     RemovalInferred,
-    /// A server that still reads its snapshot believes a removal that the snapshot has undone.
+    /// A server that reads or receives a snapshot believes a removal that the snapshot has undone.
     RemovalBelievedDuringRestore,
     /// A configuration stays in force after its log entry is truncated (paper §6).
     ConfigurationOutlivesTruncation,
@@ -441,6 +463,7 @@ impl Bug {
         Bug::SnapshotLosesSessions,
         Bug::OlderSnapshotInstalled,
         Bug::SnapshotKeepsConflict,
+        Bug::RemovalBelievedDuringRestore,
     ];
 
     /// Bugs that show when a disk is rolled back. The scenarios of `raft-core` catch them too.
@@ -454,6 +477,20 @@ impl Bug {
         Bug::GrownMinorityServes,
         Bug::JoiningFirstMemberIgnored,
         Bug::UnconfirmedMemberIgnored,
+    ];
+
+    /// The bugs with which a second cluster forms, or a recovery stops the wrong one. The scenarios of
+    /// `raft-core` catch them too.
+    pub const OF_FORMATION: &[Bug] = &[
+        Bug::StandaloneServerPromotes,
+        Bug::InitialMembersNotAwaited,
+        Bug::PeerListNotAwaited,
+        Bug::ConflictingDataIgnored,
+        Bug::VotesCountedWhileAwaiting,
+        Bug::RecoveredVoterIgnored,
+        Bug::AbstentionEndsAtDisconnect,
+        Bug::RunningQuorumAbstains,
+        Bug::WipedStandaloneServes,
     ];
 
     /// The wrong rules for a follower's reads. The scenarios of `raft-core` catch them too.
@@ -476,6 +513,7 @@ impl Bug {
                     | Bug::SecondClusterFounded
                     | Bug::UnconfirmedMemberIgnored
                     | Bug::SnapshotKeepsConflict
+                    | Bug::RemovalBelievedDuringRestore
                     | Bug::WatchSplitsRevision
                     | Bug::RevokedTokenWorks
             )
