@@ -273,7 +273,7 @@ class Codec:
         try:
             if tag in _STRING_DECODERS:
                 value = _read_text(tag, content)
-                if not self.reads_folds and getattr(value, "fold", 0):
+                if not self.reads_folds and getattr(value, "fold", False):
                     raise ValueError
                 return value
             if tag in self._list_decoders:
