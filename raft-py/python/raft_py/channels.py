@@ -149,6 +149,7 @@ class RaftChannelLayer:
         while True:
             try:
                 messages.put_nowait(await jobs.get())
+                await asyncio.sleep(0)  # The receiver ends this task before it asks for another job.
             except RaftError as error:  # noqa: PERF203
                 if not has_warned:
                     warn_visibly(LOG, f"the channel layer cannot take a job, and retries: {error}")
