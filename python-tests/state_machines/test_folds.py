@@ -5,12 +5,13 @@ import shutil
 from datetime import UTC, datetime, time
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 from raft_harness import TIMEOUT, eventually
 from raft_harness.process import REPOSITORY
 from raft_harness.python_binding import solo
-from raft_py import Batch, RaftClient, RaftNode, call_async, latest, replicated
+from raft_py import Batch, OverloadedError, RaftClient, RaftNode, call_async, latest, replicated
 from raft_py._objects.machine_host import MachineHost
 from raft_py.database import Database, OnDisk
 from raft_py.testing import open_database
@@ -111,6 +112,21 @@ def test_a_client_sends_a_fold_only_from_cluster_version_9(level: int) -> None:
             batch.add(agenda.receive, VALUES)
             batch.add(agenda.receive, VALUES)
             assert batch.execute() == [FOLDS[level]] * 2
+
+
+@pytest.mark.full
+def test_a_fold_is_not_dropped_because_the_cluster_version_is_unknown(monkeypatch) -> None:
+    with solo(shared={"it": Agenda()}) as node:
+        await_level(node, 9)
+        with RaftClient([node.address], timeout=TIMEOUT, shared={"it": (agenda := Agenda())}) as client:
+            handle = client._backend.handle()
+            native = Mock(wraps=handle.native)
+            native.status.side_effect = OverloadedError("too many requests")
+            with monkeypatch.context() as patch:
+                patch.setattr(handle, "native", native)
+                with pytest.raises(OverloadedError):
+                    agenda.receive(VALUES)
+            assert agenda.receive(VALUES) == FOLDS[9]
 
 
 @pytest.mark.full
