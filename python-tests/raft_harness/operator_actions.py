@@ -54,6 +54,7 @@ class HostedNode(TlsNode):
             *(("--join", others) if self.joins else ("--peers", self.cluster.peers)),
             *(("--replace", self.replaces) if self.replaces else ()),
             *self.owner.certificates.options(self.node_id),
+            "--insecure",
             *self.owner.arguments,
         ]
 

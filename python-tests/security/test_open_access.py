@@ -4,9 +4,9 @@ import sys
 from pathlib import Path
 
 import pytest
-from raft_harness import TIMEOUT, Node, eventually
+from raft_harness import TIMEOUT, Node, Process, eventually, server_binary
 from raft_harness.c_toolchain import prefix
-from raft_harness.cli import run
+from raft_harness.cli import raft_server, run
 from raft_harness.ports import free_ports
 from raft_harness.tls import Certificates, TlsCluster
 
@@ -62,7 +62,7 @@ def full(*values: object) -> object:
         ("", {"RAFT_TOKEN_FILE": "token"}, "does not read RAFT_TOKEN_FILE"),
         full("workers=True", {"RAFT_TOKEN_FILE": "token"}, "does not read RAFT_TOKEN_FILE"),
         full("", {"RAFT_TLS_CLIENT_AUTH": "true"}, "does not read RAFT_TLS_CLIENT_AUTH"),
-        full(f"{NETWORK}, tls=Tls({TLS})", {}, "TLS alone"),
+        full(f"{NETWORK}, tls=Tls({TLS}), insecure=True", {}, "TLS alone"),
         full(f"{NETWORK}, tls=Tls({TLS}, client_auth=True)", {"RAFT_TOKEN_FILE": "token"}, None),
         full(f"{NETWORK}, token_file='token'", {"RAFT_TLS_CLIENT_AUTH": "true"}, None),
         full(f"{NETWORK}, insecure=True", {}, None),
@@ -83,6 +83,26 @@ def test_a_c_node(tmp_path: Path) -> None:
     assert done.out.count("does not read RAFT_TOKEN_FILE") == 1, done.err
 
 
+def test_tls_alone_does_not_open_a_node_to_a_network(tmp_path: Path) -> None:
+    Certificates.make(tmp_path, "node_0")
+    tls = ["--tls-ca", "ca.crt", "--tls-cert", "node_0.crt", "--tls-key", "node_0.key"]
+    refused = raft_server("node_0", "12000", "--host", "0.0.0.0", *tls, directory=tmp_path)
+    assert "TLS alone" in refused.one_line_error()
+
+
+@pytest.mark.full
+def test_etcds_https_url_serves_everybody_with_a_warning(tmp_path: Path) -> None:
+    Certificates.make(tmp_path, "default")
+    flags = ["--listen-client-urls", f"https://0.0.0.0:{free_ports(1)[0]}"]
+    flags += ["--cert-file", "default.crt", "--key-file", "default.key"]
+    etcd = Process([server_binary(), "etcd", *flags], tmp_path / "log", tmp_path)
+    try:
+        eventually(lambda: WARNING in etcd.output(), "it starts, and warns")
+        assert "without TLS" not in etcd.output()
+    finally:
+        etcd.kill()
+
+
 def warnings_of(node: Node) -> int:
     return node.log_text().count(WARNING)
 
@@ -90,7 +110,7 @@ def warnings_of(node: Node) -> int:
 @pytest.mark.full
 def test_a_server_warns_once_unless_its_cluster_requires_tokens(tmp_path: Path) -> None:
     (tmp_path / "token").write_text(ROOT)
-    network = ["--host", "0.0.0.0"]
+    network = ["--host", "0.0.0.0", "--insecure"]
     with TlsCluster(tmp_path, arguments=network) as cluster:
         cluster.start()
         eventually(lambda: all(map(warnings_of, cluster)), "each node warns")

@@ -174,7 +174,8 @@ export_to_c!(
     }
 
     /// Sets the address to listen on, in place of 127.0.0.1: an IP address or a name of this host. An address
-    /// that other hosts can reach also needs TLS, a token file, or raft_node_config_set_insecure().
+    /// that other hosts can reach also needs a token file, required client certificates, or
+    /// raft_node_config_set_insecure().
     ///
     /// Threads: any, at any time.
     ///

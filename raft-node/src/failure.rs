@@ -59,7 +59,7 @@ mod tests {
         let exposed = || ConfigError::Exposed { host: "--x".into() };
         for message in [Failure::from(exposed()).message, StartError::Config(exposed()).to_string()] {
             assert!(message.starts_with("--x opens"), "{message}");
-            assert!(message.contains("`tls_mode` required with certificates or `token_file`;"));
+            assert!(message.contains("`token_file`, or `tls_client_auth` with certificates;"));
             assert!(message.ends_with("give `insecure`"), "{message}");
         }
     }

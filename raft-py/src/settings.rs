@@ -182,7 +182,7 @@ fn with_python_names(error: &ConfigError) -> String {
         ("--host", "host"),
         ("--single", "single=True"),
         ("--advertise ", "advertise="),
-        ("--tls-mode required with certificates", "tls=Tls(…)"),
+        ("--tls-client-auth with certificates", "tls=Tls(…, client_auth=True)"),
         ("--tls-ca", "ca"),
         ("--tls-cert", "cert"),
         ("--tls-key", "key"),

@@ -61,7 +61,7 @@ pub(crate) fn security_advice<'a>(addresses: impl IntoIterator<Item = &'a String
     if addresses.into_iter().all(is_local) {
         return "";
     }
-    "Add the cluster's options for TLS or tokens, or --insecure if the network is trusted.\n"
+    "Add the cluster's options for TLS and tokens, or --insecure if the network is trusted.\n"
 }
 
 /// How a user starts a cluster whose data is on one node only, after a restore or a recovery.

@@ -20,7 +20,7 @@ impl Node {
         let tls = &self.config().tls;
         let access = &self.config().access;
         let address = self.listens_on();
-        if access.is_closed() || (tls.mode == TlsMode::Required && tls.client_auth) {
+        if self.config().authenticates_clients() {
             return None;
         }
         let value = |name| trim_setting(&variable(name).unwrap_or_default().to_string_lossy()).to_owned();

@@ -77,7 +77,7 @@ pub struct Config {
     pub access: Access,
     /// The web pages of other servers that may use the node.
     pub allow_origin: AllowedOrigins,
-    /// Whether the node may listen on a non-loopback address without TLS or authentication.
+    /// Whether the node may listen on a non-loopback address without tokens or client certificates.
     pub insecure: bool,
     /// The largest value in bytes that clients can set. At most [`MAX_VALUE_BYTES`].
     pub max_value_bytes: usize,
@@ -191,9 +191,9 @@ pub enum ConfigError {
     },
     /// The address can be reached from other hosts without protection.
     #[error(
-        "{host} opens this node to other machines. To protect it, give --tls-mode required with \
-         certificates or --token-file; the mode optional is not enough. To allow unauthenticated access, \
-         give --insecure"
+        "{host} opens this node to other machines. To protect it, give --token-file, or --tls-client-auth \
+         with certificates; TLS alone and the mode optional are not enough. To allow unauthenticated \
+         access, give --insecure"
     )]
     Exposed {
         /// The address.
@@ -345,6 +345,11 @@ impl Config {
         }
     }
 
+    /// Whether these settings refuse every client that has neither a token nor a certificate.
+    pub(crate) fn authenticates_clients(&self) -> bool {
+        self.access.is_closed() || (self.tls.mode == TlsMode::Required && self.tls.client_auth)
+    }
+
     /// Creates the configuration of a single-node cluster, which other nodes can [`join`](Config::join)
     /// later. If they are on other hosts, also set [`host`](Config::host) and
     /// [`advertise`](Config::advertise).
@@ -438,8 +443,7 @@ impl Config {
                 return Err(ConfigError::NoTlsFile { missing });
             }
         }
-        let is_protected = self.tls.mode == TlsMode::Required || self.access.is_closed();
-        if !self.insecure && !is_protected && !is_loopback(host) {
+        if !self.insecure && !self.authenticates_clients() && !is_loopback(host) {
             return Err(ConfigError::Exposed { host: self.host.clone() });
         }
         if let Storage::Directory(path) = &self.storage

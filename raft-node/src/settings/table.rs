@@ -235,7 +235,7 @@ pub const SETTINGS: &[Setting] = &[
          pages, so that every page that a user opens can read and change the store [default: none]",
     ),
     flag("insecure", |config, on| config.insecure = on).for_a_node(
-        "Allow a --host that other hosts can reach, without TLS or authentication",
+        "Allow a --host that other hosts can reach, without tokens or client certificates",
     ),
     number("max-value-bytes", |config| &mut config.max_value_bytes).everywhere(
         "The largest value that is accepted, in bytes, at most 8388608 [default: 1572864]",

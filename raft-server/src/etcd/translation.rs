@@ -99,8 +99,10 @@ pub(super) fn translate(options: EtcdOptions) -> Result<(NodeSettings, Vec<Strin
     if !main.is_https && config.tls.mode != TlsMode::Off {
         return Err("RAFT_TLS_CERT or RAFT_TLS_MODE contradicts an http:// client URL: unset it".to_owned());
     }
-    config.insecure = !main.is_https && !is_loopback(&main.host);
-    if config.insecure && config.access.token_file.is_none() {
+    // etcd serves such URLs to everybody. With TLS, the node logs the warning itself.
+    let has_only_tls = config.tls.mode == TlsMode::Required && !config.tls.client_auth;
+    config.insecure = (!main.is_https || has_only_tls) && !is_loopback(&main.host);
+    if config.insecure && !main.is_https && config.access.token_file.is_none() {
         let address = main.address();
         warnings.push(format!("insecure: other hosts can use {address} without TLS or authentication"));
     }

@@ -85,3 +85,26 @@ fn invalid_settings_are_refused_with_a_remedy() {
     assert!(refusal(&|c| c.snapshot_mib = MAX_SNAPSHOT_MIB + 1).contains("snapshot_mib"));
     assert!(refusal(&|c| c.advertise = Some("nowhere".into())).contains("HOST:PORT"));
 }
+
+#[test]
+fn a_node_on_a_network_must_authenticate_its_clients() {
+    use AccessMode::{Optional, Required};
+    for (mode, client_auth, tokens, is_valid) in [
+        (TlsMode::Required, false, None, false),
+        (TlsMode::Required, false, Some(Optional), false),
+        (TlsMode::Optional, true, None, false),
+        (TlsMode::Required, true, None, true),
+        (TlsMode::Required, true, Some(Optional), true),
+        (TlsMode::Optional, false, Some(Required), true),
+        (TlsMode::Off, false, Some(Required), true),
+    ] {
+        let mut config = Config::new(NodeId::new("node_0").unwrap(), 12000);
+        config.host = "0.0.0.0".into();
+        config.tls = Tls { mode, client_auth, ca: "ca".into(), cert: "cert".into(), key: "key".into() };
+        config.access.token_file = tokens.map(|_| "token".into());
+        config.access.mode = tokens.unwrap_or_default();
+        assert_eq!(config.validate().is_ok(), is_valid, "{mode:?} {client_auth} {tokens:?}");
+        config.insecure = true;
+        config.validate().unwrap();
+    }
+}
