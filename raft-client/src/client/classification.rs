@@ -97,6 +97,7 @@ impl Endpoint {
     pub(super) fn transport_error(&self, error: TransportError) -> ClientError {
         match error {
             TransportError::NotANode(detail) => self.protocol_error(detail),
+            TransportError::Refused(error) => error,
             TransportError::NotSent(error) => {
                 let failures = vec![EndpointFailure { endpoint: self.address.clone(), error }];
                 ClientError::Unreachable { failures }

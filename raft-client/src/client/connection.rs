@@ -23,6 +23,7 @@ use super::error::ClientError;
 use super::handshake_backoff::HandshakeBackoff;
 use super::liveness::Liveness;
 use super::multiplexed::MultiplexedConnection;
+use super::plaintext_check::CheckedAddresses;
 use super::pool::{Pool, Pools};
 use super::watch_connections::WatchConnections;
 use crate::api::protocol::RAFT_REVISION;
@@ -114,7 +115,7 @@ pub(super) struct Endpoint {
     pub(super) address: String,
     host: String,
     port: u16,
-    host_header: HeaderValue,
+    pub(super) host_header: HeaderValue,
     /// The access tokens. Requests carry the first one. If the node refuses it, [`Endpoint::exchange`] tries
     /// the next.
     pub(super) tokens: Vec<Token>,
@@ -122,6 +123,7 @@ pub(super) struct Endpoint {
     /// Whether the client has a CA certificate. With `http://`, this endpoint does not use it.
     pub(super) client_has_ca: bool,
     backoff: HandshakeBackoff,
+    pub(super) checked: CheckedAddresses,
     pub(super) pools: Pools,
     pub(super) watches: WatchConnections,
     /// Why the node did not accept the client's certificate. The node's TLS alert may arrive before or after
@@ -153,6 +155,15 @@ pub enum TransportError {
     MaybeSent(String),
     /// The server is not a node, and has not understood the request.
     NotANode(String),
+    /// The node accepts no request over such a connection, so the request was not sent.
+    Refused(ClientError),
+}
+
+impl TransportError {
+    /// The error for a response that cannot be parsed.
+    pub(super) fn not_http(error: &hyper::Error) -> TransportError {
+        TransportError::NotANode(format!("it does not speak HTTP: {}", describe(error)))
+    }
 }
 
 /// The parts of an endpoint's text.
@@ -240,6 +251,7 @@ impl Endpoint {
             client_has_ca: connector.has_tls(),
             connector,
             backoff: HandshakeBackoff::default(),
+            checked: CheckedAddresses::default(),
             pools: Pools::default(),
             watches: WatchConnections::default(),
             refusal: Arc::default(),
@@ -254,7 +266,8 @@ impl Endpoint {
     /// The same endpoint, without the connections.
     pub(super) fn unconnected(&self) -> Endpoint {
         let endpoint = Endpoint::new(&self.address, self.connector.clone()).expect("it was parsed before");
-        Endpoint { tokens: self.tokens.clone(), client_has_ca: self.client_has_ca, ..endpoint }
+        let checked = self.checked.clone();
+        Endpoint { tokens: self.tokens.clone(), client_has_ca: self.client_has_ca, checked, ..endpoint }
     }
 
     /// Sends a request and reads the whole response before `deadline`.
@@ -301,7 +314,7 @@ impl Endpoint {
         request: Request<Bytes>,
         deadline: Instant,
     ) -> Result<Response<StreamedBody>, TransportError> {
-        let stream = self.stream(deadline).await.map_err(TransportError::NotSent)?;
+        let stream = self.stream(deadline).await?;
         let mut sender = self.handshake(stream, CloseMode::Reset).await?;
         let response = self.send(&mut sender, request, self.tokens.first(), deadline).await?;
         if response.status() == 503 {
@@ -346,9 +359,7 @@ impl Endpoint {
         let rejection = describe_rejection_with(&error, self.connector.advice);
         match rejection.or_else(|| self.refusal.lock().take()) {
             Some(refusal) => Err(TransportError::NotSent(refusal)),
-            None if error.is_parse() => {
-                Err(TransportError::NotANode(format!("it does not speak HTTP: {}", describe(&error))))
-            }
+            None if error.is_parse() => Err(TransportError::not_http(&error)),
             None if error.is_canceled() => Err(TransportError::NotSent(describe(&error))),
             None => Err(TransportError::MaybeSent(describe(&error))),
         }
@@ -356,7 +367,7 @@ impl Endpoint {
 
     /// Opens a connection. This resolves the host name each time, because the node may have moved.
     async fn dial(&self, deadline: Instant) -> Result<Http1Connection, TransportError> {
-        let stream = self.stream(deadline).await.map_err(TransportError::NotSent)?;
+        let stream = self.stream(deadline).await?;
         self.handshake(stream, CloseMode::Close).await
     }
 
@@ -371,7 +382,12 @@ impl Endpoint {
     }
 
     /// Connects to the first address of the host that responds.
-    pub(super) async fn stream(&self, deadline: Instant) -> Result<Stream, String> {
+    pub(super) async fn stream(&self, deadline: Instant) -> Result<Stream, TransportError> {
+        let stream = self.unchecked_stream(deadline).await.map_err(TransportError::NotSent)?;
+        self.check_plaintext(stream, deadline).await
+    }
+
+    async fn unchecked_stream(&self, deadline: Instant) -> Result<Stream, String> {
         timeout_at(deadline, self.backoff.wait()).await.map_err(|_| HANDSHAKE_TIMED_OUT)?;
         let end = deadline.min(Instant::now() + DIAL_TIMEOUT);
         match self.connector.find(&self.host, self.port, end).await {
@@ -380,7 +396,8 @@ impl Endpoint {
         }
     }
 
-    async fn stream_to(&self, addresses: &[SocketAddr], end: Instant) -> Result<Stream, String> {
+    /// Connects to one of these addresses. No token may be sent before [`Endpoint::check_plaintext`].
+    pub(super) async fn stream_to(&self, addresses: &[SocketAddr], end: Instant) -> Result<Stream, String> {
         let within = end.saturating_duration_since(Instant::now()) / 2;
         let began = OnceLock::new();
         let connecting =
@@ -405,6 +422,7 @@ impl Endpoint {
         end: Instant,
     ) -> Result<Http1Connection, TransportError> {
         let stream = self.stream_to(&[peer], end).await.map_err(TransportError::NotSent)?;
+        let stream = self.check_plaintext(stream, end).await?;
         self.handshake(stream, CloseMode::Close).await
     }
 
@@ -465,7 +483,7 @@ pub(super) fn media_type(name: &str) -> Cow<'static, str> {
 }
 
 /// Includes the cause, because hyper's own message says little without it.
-fn describe(error: &hyper::Error) -> String {
+pub(super) fn describe(error: &hyper::Error) -> String {
     match std::error::Error::source(error) {
         Some(source) => format!("{error}: {source}"),
         None => error.to_string(),

@@ -302,6 +302,7 @@ impl FailoverCall<'_> {
                     retry.failed(position, began, detail.clone(), false);
                     return AttemptOutcome::NotANode(endpoint.protocol_error(detail));
                 }
+                Err(TransportError::Refused(error)) => return AttemptOutcome::Refused(error),
                 Err(TransportError::NotSent(error)) => (error, false),
                 Err(TransportError::MaybeSent(error)) => (error, true),
             };

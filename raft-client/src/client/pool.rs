@@ -26,9 +26,9 @@ use crate::system::single_flight::SingleFlight;
 const MAX_IDLE_CONNECTIONS: usize = 64;
 /// The time limit for opening a [`MultiplexedConnection`].
 const UPGRADE_TIMEOUT: Duration = Duration::from_millis(500);
-/// An address that has not completed the upgrade after this time is avoided. Calls then fail over shortly
-/// after.
-const UPGRADE_STALL_TIMEOUT: Duration = Duration::from_millis(200);
+/// An address that has not responded to a connection's first request after this time is avoided. Calls then
+/// fail over shortly after.
+pub(super) const STALL_TIMEOUT: Duration = Duration::from_millis(200);
 /// How long to wait before asking a node again that did not upgrade a connection to a multiplexed one.
 /// Meanwhile, each call or watch has a connection of its own.
 pub(super) const UPGRADE_RETRY_DELAY: Duration = Duration::from_secs(10);
@@ -162,7 +162,7 @@ impl Endpoint {
             let stream = self.stream(deadline + UPGRADE_TIMEOUT).await.map_err(io::Error::other)?;
             let peer = stream.socket().peer_addr().ok();
             let opening = MultiplexedConnection::open(stream, &self.address, self.tokens.first());
-            with_stall_callback(pin!(opening), pin!(sleep(UPGRADE_STALL_TIMEOUT)), || self.avoid(peer)).await
+            with_stall_callback(pin!(opening), pin!(sleep(STALL_TIMEOUT)), || self.avoid(peer)).await
         };
         let delay = match timeout_at(deadline, opening).await {
             Ok(Ok(Some(connection))) => return Upgrade::Open(connection),
@@ -171,7 +171,7 @@ impl Endpoint {
             Ok(Err(_)) => RECONNECT_DELAY,
             // The timeout was noticed long after the deadline, so this runtime was idle or blocked. The node
             // may well have responded in time.
-            Err(_) if deadline.elapsed() > UPGRADE_STALL_TIMEOUT => Duration::ZERO,
+            Err(_) if deadline.elapsed() > STALL_TIMEOUT => Duration::ZERO,
             Ok(Ok(None)) | Err(_) => UPGRADE_RETRY_DELAY,
         };
         Upgrade::Refused(Instant::now() + delay)

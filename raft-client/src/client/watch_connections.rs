@@ -149,7 +149,9 @@ impl Endpoint {
         let deadline = Instant::now() + DIAL_TIMEOUT;
         let mut stream = match self.stream(deadline).await {
             Ok(stream) => stream,
-            Err(error) => return Upgrade::Failed(error),
+            // The watch next opens a connection of its own, and reports the refusal.
+            Err(TransportError::Refused(_)) => return Upgrade::Refused(Instant::now() + UPGRADE_RETRY_DELAY),
+            Err(error) => return Upgrade::Failed(error.to_string()),
         };
         let peer = stream.socket().peer_addr().ok();
         let upgrade = async {

@@ -63,3 +63,6 @@ pub const RAFT_WATCH_MEMBERS: HeaderName = HeaderName::from_static("raft-watch-m
 /// The name in the header `upgrade` with which a client switches to HTTP/2 for its watches. The node then
 /// waits for the client's preface. Unlike for gRPC, it serves the connection also without a leader.
 pub const HTTP2_UPGRADE_PROTOCOL: &str = "raft-http2";
+
+/// The path of the liveness probe, which needs no token.
+pub const LIVENESS_PATH: &str = "/livez";

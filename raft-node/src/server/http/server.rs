@@ -181,7 +181,11 @@ fn reject<H: Handler>(
                 }
                 (stream, read)
             }
-            Accepted::NeedsTls(stream) => (stream, Bytes::new()),
+            // After any other response, a client would send its token in clear text.
+            Accepted::NeedsTls(stream) => {
+                let socket = TrackedSocket::new(stream, Bytes::new(), connection);
+                return socket.send_and_close(protocol_errors::needs_tls()).await;
+            }
         };
         tracing::debug!("a connection was refused: all places are taken by requests under way");
         connections.refused.add_one();

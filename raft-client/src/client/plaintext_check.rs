@@ -1,0 +1,95 @@
+//! Keeps a client that lacks the CA certificate from sending its token in clear text to a node that requires
+//! TLS. Before the first token goes to an address without TLS, the client sends a request without it.
+
+use std::collections::HashSet;
+use std::net::SocketAddr;
+use std::pin::pin;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use http_body_util::Full;
+use hyper::Version;
+use hyper::client::conn::http1;
+use hyper::header::{CONNECTION, HOST};
+use hyper_util::rt::TokioIo;
+use raft_fork::sync::Mutex;
+use tokio::time::{Instant, sleep, timeout_at};
+
+use super::api_request::ApiRequest;
+use super::classification::refusal;
+use super::connection::{ApiResponse, Endpoint, TransportError, describe, read};
+use super::liveness::with_stall_callback;
+use super::pool::STALL_TIMEOUT;
+use crate::api::protocol::{ErrorCause, LIVENESS_PATH};
+use crate::network::tls::Stream;
+
+/// The addresses that have served a request without TLS. Clones share them.
+#[derive(Clone, Debug, Default)]
+pub(super) struct CheckedAddresses(Arc<Mutex<HashSet<SocketAddr>>>);
+
+impl Endpoint {
+    /// Returns a connection to the same address over which the token may be sent.
+    ///
+    /// # Errors
+    /// `Refused` if the node requires TLS.
+    pub(super) async fn check_plaintext(
+        &self,
+        mut stream: Stream,
+        deadline: Instant,
+    ) -> Result<Stream, TransportError> {
+        if self.tokens.is_empty() || !matches!(stream, Stream::Plain(_)) {
+            return Ok(stream);
+        }
+        let peer = stream.socket().peer_addr().map_err(|error| TransportError::NotSent(error.to_string()))?;
+        if peer.ip().to_canonical().is_loopback() || self.checked.0.lock().contains(&peer) {
+            return Ok(stream);
+        }
+        let request = Box::pin(timeout_at(deadline, self.request_liveness(&mut stream, deadline)));
+        let result =
+            with_stall_callback(request, pin!(sleep(STALL_TIMEOUT)), || self.avoid(Some(peer))).await;
+        let Ok(result) = result else {
+            self.avoid(Some(peer));
+            return Err(TransportError::NotSent("no response".to_owned()));
+        };
+        let (response, is_open) = result?;
+        if let Ok(error) = refusal(self, &response)
+            && error.is(ErrorCause::TlsRequired)
+        {
+            return Err(TransportError::Refused(error));
+        }
+        self.checked.0.lock().insert(peer);
+        if is_open {
+            return Ok(stream);
+        }
+        self.stream_to(&[peer], deadline).await.map_err(TransportError::NotSent)
+    }
+
+    /// Sends a request without a token. Returns the response, and whether the connection stays open.
+    async fn request_liveness(
+        &self,
+        stream: &mut Stream,
+        deadline: Instant,
+    ) -> Result<(ApiResponse, bool), TransportError> {
+        let failed = |error: hyper::Error| match error.is_parse() {
+            true => TransportError::not_http(&error),
+            false => TransportError::NotSent(describe(&error)),
+        };
+        let mut request = ApiRequest::report(LIVENESS_PATH).to_request(deadline).map(Full::<Bytes>::new);
+        request.headers_mut().insert(HOST, self.host_header.clone());
+        let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(failed)?;
+        let mut exchange = pin!(async {
+            let response = sender.send_request(request).await.map_err(failed)?;
+            let says_close = response.headers().get(CONNECTION).is_some_and(|value| value != "keep-alive");
+            let is_open = response.version() == Version::HTTP_11 && !says_close;
+            let response = read(response, &self.address, deadline).await;
+            // The caller's own request has not been sent.
+            Ok((response.map_err(|error| TransportError::NotSent(error.to_string()))?, is_open))
+        });
+        tokio::select! {
+            biased;
+            result = &mut exchange => return result,
+            _ = connection => {}
+        }
+        exchange.await.map(|(response, _)| (response, false))
+    }
+}
