@@ -1,7 +1,7 @@
 # A cluster of three: kubectl apply -f packaging/kubernetes/raft.yaml
 #
-# The nodes have no TLS: only pods with the label raft-client=true, and Prometheus, can reach them, if the cluster's
-# network enforces policies. docs/operations/deployment.md shows how to give them certificates.
+# Clients need an access token. The pods start once the Secret raft-token has the root token. The nodes have no TLS.
+# docs/operations/deployment.md shows how to create the Secret, and how to give the nodes certificates.
 apiVersion: v1
 kind: Service
 metadata:
@@ -43,10 +43,12 @@ spec:
     - from:
         - podSelector: { matchLabels: { app: raft } }
         - podSelector: { matchLabels: { raft-client: "true" } }
+      ports: [{ port: 12000 }]
+    - from:
         # Prometheus, in the namespace monitoring.
         - namespaceSelector: { matchLabels: { kubernetes.io/metadata.name: monitoring } }
           podSelector: { matchLabels: { app.kubernetes.io/name: prometheus } }
-      ports: [{ port: 12000 }]
+      ports: [{ port: 12100 }]
 ---
 apiVersion: apps/v1
 kind: StatefulSet
@@ -61,7 +63,7 @@ spec:
   template:
     metadata:
       labels: { app: raft }
-      annotations: { prometheus.io/scrape: "true", prometheus.io/port: "12000" }
+      annotations: { prometheus.io/scrape: "true", prometheus.io/port: "12100" }
     spec:
       terminationGracePeriodSeconds: 30
       # With the container's own, this is what the profile "restricted" of Kubernetes asks for.
@@ -85,7 +87,9 @@ spec:
           env:
             - { name: NODE_ID, valueFrom: { fieldRef: { fieldPath: metadata.name } } }
             - { name: RAFT_HOST, value: 0.0.0.0 }
-            - { name: RAFT_INSECURE, value: "true" }
+            - { name: RAFT_TOKEN_FILE, value: /etc/raft-token/token }
+            # Metrics and health checks, without a token.
+            - { name: RAFT_METRICS_ADDRESS, value: "0.0.0.0:12100" }
             # The store's quota and the buffers. If you raise them, raise the memory below:
             # see docs/reference/limits.md#memory.
             - { name: RAFT_MAX_STORE_MIB, value: "256" }
@@ -93,11 +97,12 @@ spec:
             - { name: RAFT_MAX_BUFFER_MIB, value: "64" }
             # A Service keeps routing to a terminating pod for a moment.
             - { name: RAFT_DRAIN_DELAY, value: 5s }
-            # For the CLI in kubectl exec.
-            - { name: RAFT_ENDPOINTS, value: "127.0.0.1:12000" }
+            # For the CLI in kubectl exec. Without TLS, it sends its token only to these addresses.
+            - name: RAFT_ENDPOINTS
+              value: raft-0.raft-members:12000,raft-1.raft-members:12000,raft-2.raft-members:12000
             - name: RAFT_PEERS
               value: raft-0=raft-0.raft-members:12000,raft-1=raft-1.raft-members:12000,raft-2=raft-2.raft-members:12000
-          ports: [{ name: http, containerPort: 12000 }]
+          ports: [{ name: http, containerPort: 12000 }, { name: metrics, containerPort: 12100 }]
           # A node that has failed ends by itself. So it is enough that the port answers. A probe that asks the node
           # would restart all of them once their certificates have expired.
           livenessProbe:
@@ -119,7 +124,12 @@ spec:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
             capabilities: { drop: [ALL] }
-          volumeMounts: [{ name: data, mountPath: /var/lib/raft }]
+          volumeMounts:
+            - { name: data, mountPath: /var/lib/raft }
+            - { name: token, mountPath: /etc/raft-token, readOnly: true }
+      volumes:
+        - name: token
+          secret: { secretName: raft-token, items: [{ key: token, path: token }] }
   volumeClaimTemplates:
     - metadata: { name: data }
       spec:

@@ -140,3 +140,13 @@ def test_compose_keeps_the_key_of_the_ca_out_of_the_shared_volume(tmp_path: Path
     assert raft_server(*words, directory=tmp_path).code == 0
     assert (tmp_path / "shared/ca.crt").read_text() == ca
     assert list(tmp_path.rglob("ca.key")) == [tmp_path / "ca.key"]
+
+
+def test_the_manifest_requires_tokens_and_gives_prometheus_another_port() -> None:
+    manifest = (PACKAGING / "kubernetes/raft.yaml").read_text()
+    assert "RAFT_INSECURE" not in manifest
+    (directory,) = re.findall(r"name: token, mountPath: (\S+),", manifest)
+    assert f"RAFT_TOKEN_FILE, value: {directory}/token " in manifest
+    (port,) = re.findall(r'RAFT_METRICS_ADDRESS, value: ".*:(\d+)"', manifest)
+    assert f'prometheus.io/port: "{port}"' in manifest
+    assert re.findall(r"name: prometheus } }\s+ports: \[{ port: (\d+)", manifest) == [port]

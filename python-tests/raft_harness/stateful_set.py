@@ -4,6 +4,7 @@ It emulates the few `kubectl` commands of the manual. No part of Kubernetes runs
 """
 
 import re
+import secrets
 import shlex
 from collections.abc import Iterable
 from pathlib import Path
@@ -43,7 +44,8 @@ class Pod(NamespaceNode):
         return run([*self._server(), *arguments], self.cluster.directory, timeout=90)
 
     def wait_ready(self) -> None:
-        eventually(lambda: self.execute("client", "probe", "ready").code == 0, f"{self} is ready", 90)
+        probe = ["client", "probe", "ready", "--endpoints", f"127.0.0.1:{PORT}"]
+        eventually(lambda: self.execute(*probe).code == 0, f"{self} is ready", 90)
 
 
 class StatefulSet(NamespaceCluster):
@@ -51,6 +53,10 @@ class StatefulSet(NamespaceCluster):
 
     def _make_nodes(self, size: int) -> list[Node]:
         self.variables = dict(re.findall(r'name: (RAFT_\w+),?\s+value: "?([^"\s]+)', MANIFEST))
+        token = secrets.token_hex(32)
+        (self.directory / "token").write_text(token)
+        self.variables["RAFT_TOKEN_FILE"] = str(self.directory / "token")
+        self.headers = {"authorization": f"Bearer {token}"}
         self.pods = [Pod(self, n) for n in range(size)]
         (self.directory / "nsswitch.conf").write_text("hosts: files\n")
         self.publish_names(self.pods)
@@ -64,7 +70,9 @@ class StatefulSet(NamespaceCluster):
     def kubectl(self, line: str) -> None:
         """Emulates a command line."""
         running = {pod.node_id: pod for pod in self.pods if pod.running}
-        match shlex.split(line)[1:]:
+        match shlex.split(line.rpartition("|")[2])[1:]:
+            case ["create", "secret", "generic", name, "--from-file=token=/dev/stdin"]:
+                assert f"secretName: {name}," in MANIFEST
             case ["apply", "-f", "packaging/kubernetes/raft.yaml"]:
                 self._scale(int(re.findall(r"replicas: (\d+)", MANIFEST)[0]))
             case ["scale", "statefulset/raft", replicas]:
@@ -73,12 +81,7 @@ class StatefulSet(NamespaceCluster):
                 for pod in running.values():
                     pod.wait_ready()
             case ["set", "env", "statefulset/raft", *changes]:
-                kept = {name: value for name, value in self.variables.items() if f"{name}-" not in changes}
-                self.variables = kept | dict(change.split("=", 1) for change in changes if "=" in change)
-                for pod in reversed(running.values()):
-                    assert pod.stop() == 0
-                    pod.start()
-                    pod.wait_ready()
+                self._set_variables(changes)
             case ["exec", name, "--", "raft-server", *arguments]:
                 done = running[name].execute(*arguments)
                 assert done.code == 0, done
@@ -87,6 +90,14 @@ class StatefulSet(NamespaceCluster):
                     self.by_id(claim.removeprefix("data-")).wipe()
             case _:
                 raise AssertionError(f"this command is not emulated: {line}")
+
+    def _set_variables(self, changes: list[str]) -> None:
+        kept = {name: value for name, value in self.variables.items() if f"{name}-" not in changes}
+        self.variables = kept | dict(change.split("=", 1) for change in changes if "=" in change)
+        for pod in reversed([pod for pod in self.pods if pod.running]):
+            assert pod.stop() == 0
+            pod.start()
+            pod.wait_ready()
 
     def _scale(self, replicas: int) -> None:
         for n, pod in enumerate(self.pods):
