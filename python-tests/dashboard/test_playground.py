@@ -213,7 +213,17 @@ def test_a_recording_opens_at_its_election(open_link: Open, cluster: Cluster, tm
     assert "Open a file" in page.text("#problem")
     show_the_recording(page, file, leader)
     for port in serve([server_binary(), "playground", file, "--port"], tmp_path):
-        assert ask(port, "/film?file", BINARY)[1]["film"]["servers"][0]["id"] == leader
+        log = tmp_path / "server.log"
+        eventually(lambda log=log: "Ctrl-C" in log.read_text(), "the URL is printed")
+        secret = log.read_text().partition("#secret=")[2].split()[0]
+        assert list(ask(port, "/film?file", BINARY)[1]) == ["error"], "other users do not see the file"
+        headers = {**BINARY, "Authorization": f"Bearer {secret}"}
+        assert ask(port, "/film?file", headers)[1]["film"]["servers"][0]["id"] == leader
+        printed = open_link(f"secret={secret}", f"127.0.0.1:{port}")
+        assert secret not in printed.page.url
+        printed.page.reload()
+        idle(printed)
+        assert printed.find("#layout").is_visible()
     refused = raft_server("playground", tmp_path / "server.log")
     assert refused.code == 2
     assert "cannot show this file" in refused.err

@@ -121,15 +121,20 @@ def test_a_stateful_set_scales_up_and_down_and_up_again(make_cluster):
     cluster = make_cluster(5, kind=StatefulSet)
     first = cluster[0]
 
+    def status(*options):
+        names = [f"{pod.node_id}.raft-members:12000" for pod in cluster if pod.running]
+        endpoints = ["--endpoints", ",".join(names)] if len(names) > 3 else []
+        return first.execute("client", "status", *endpoints, *options).out
+
     def tolerance():
-        verdict = json.loads(first.execute("client", "status", "-o", "json").out)["verdict"]
+        verdict = json.loads(status("-o", "json"))["verdict"]
         return len(verdict["voters"]), verdict["failure_tolerance"]
 
     def follow(title, expected):
         for command in commands("operations/deployment.md", title):
             cluster.kubectl(command)
         eventually(lambda: tolerance() == expected, f"voters and tolerance are {expected}")
-        assert "no answer" not in first.execute("client", "status").out
+        assert "no answer" not in status()
         return first.execute("client", "incr", "steps").out
 
     assert follow("Kubernetes", (3, 1)) == "1\n"

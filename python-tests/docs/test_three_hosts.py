@@ -192,8 +192,12 @@ def check_access(own: Computer) -> None:
     assert own.run(f"{status} --cert raft-certs/client.crt --key raft-certs/client.key") == "200"
     assert own.run(f"{status} || true") != "200"
     own.start("raft-server dashboard")
+    eventually(lambda: "#secret=" in own.programs[-1].output(), "the dashboard prints its URL", 60, 0.5)
+    secret = own.programs[-1].output().rpartition("#secret=")[2].partition(".")[0]
+    contents = "curl -s -o /dev/null -w %{http_code} localhost:8080/api/dashboard/contents"
+    assert own.run(contents) == "401"
     eventually(
-        lambda: own.run("curl -sf localhost:8080/api/dashboard/contents"), "the dashboard works", 60, 0.5
+        lambda: own.run(f"{contents} --oauth2-bearer {secret}") == "200", "the dashboard works", 60, 0.5
     )
 
 

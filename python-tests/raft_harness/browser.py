@@ -76,13 +76,15 @@ class DashboardServer:
         (self.port,) = free_ports(1)
         self.url = f"http://localhost:{self.port}/"
         self.process: Process | None = None
+        self.printed_url = ""
 
     def start(self) -> Self:
         """Starts the server and waits until it logs that it is serving."""
         options = ["--port", str(self.port), "--endpoints", self.cluster.endpoints, *self.arguments]
         said = self.log.stat().st_size if self.log.exists() else 0
         process = self.process = Process([server_binary(), "dashboard", *options], self.log)
-        eventually(lambda: f"localhost:{self.port}" in process.output(said), "the dashboard is served")
+        eventually(lambda: "Ctrl-C" in process.output(said), "the dashboard is served")
+        self.printed_url = process.output(said).partition(" is at ")[2].partition(". ")[0]
         return self
 
     def kill(self) -> None:

@@ -3,7 +3,9 @@
 import asyncio
 import ctypes
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from playwright.sync_api import expect
@@ -12,6 +14,7 @@ from raft_harness.browser import TIMEOUT_MS, Dashboard, DashboardServer
 from raft_harness.browser_fixtures import OpenDashboard
 from raft_harness.c_toolchain import prefix
 from raft_harness.cli import CommandResult, raft_server
+from raft_harness.http import Http
 from raft_harness.libraft import STATUS, Library
 from raft_harness.proxy import ResponseLossProxy
 from raft_py import (
@@ -338,8 +341,35 @@ def test_the_dashboard_without_a_node_has_a_token_of_its_own(
 ) -> None:
     alone = DashboardServer(guarded, tmp_path / "log", ["--token-file", str(root)]).start()
     try:
-        dashboard = open_dashboard(alone).wait_health("ok")
+        dashboard = open_dashboard(SimpleNamespace(url=alone.printed_url)).wait_health("ok")
+        assert "secret" not in dashboard.page.url
         assert dashboard.submit("set", "alone", "hello") == "Set “alone”"
         assert not dashboard.find("#login").is_visible()
+
+        bookmark = open_dashboard(alone)
+        bookmark.page.wait_for_selector("#login")
+        log_in(bookmark, ROOT)
+        bookmark.wait_health("ok")
+
+        alone.kill()
+        alone.start()
+        dashboard.page.wait_for_selector("#login")
+        dashboard.page.goto(alone.printed_url)
+        dashboard.wait_health("ok")
+    finally:
+        alone.kill()
+
+
+def test_the_dashboard_lends_its_token_only_to_its_user(guarded: Cluster, root: Path, tmp_path: Path) -> None:
+    alone = DashboardServer(guarded, tmp_path / "log", ["--token-file", str(root)]).start()
+    secret = alone.printed_url.partition("#secret=")[2]
+    try:
+        with closing(Http("127.0.0.1", alone.port)) as http:
+            assert [http.get(path).status for path in ("/", "/dashboard/main.js")] == [200, 200]
+            for path in ("/api/get/k", "/api/backup", "/api/dashboard/events"):
+                assert http.get(path).status == 401
+            for token, status in [(secret, 200), (ROOT, 200), (secret[:-1], 401), ("", 401)]:
+                headers = {"authorization": f"Bearer {token}"}
+                assert http.request("GET", "/api/get/k", None, headers).status == status
     finally:
         alone.kill()

@@ -7,6 +7,7 @@ const PLACE = "raft-token";
 const TOKEN = /^[!-~]{1,512}$/;
 
 let token = read();
+takeSecret();
 
 function read() {
   try {
@@ -26,6 +27,18 @@ function keep(value) {
   }
 }
 
+/**
+ * Moves the secret out of the URL that `raft-server dashboard` has printed, so that bookmarks and links do not contain it.
+ * @returns {boolean} Whether the URL had one.
+ */
+function takeSecret() {
+  const found = /^#secret=([0-9a-f]{32})/.exec(location.hash);
+  if (found === null) return false;
+  keep(found[1]);
+  history.replaceState(null, "", location.pathname + location.search);
+  return true;
+}
+
 /** The headers with the user's token. */
 export const credentials = () => (token === null ? {} : { Authorization: `Bearer ${token}` });
 
@@ -38,6 +51,10 @@ export class Login {
     byId("login").addEventListener("submit", (event) => {
       event.preventDefault();
       this.#submit();
+    });
+    // A restarted dashboard has a new URL, which does not reload an open page.
+    addEventListener("hashchange", () => {
+      if (takeSecret()) onToken();
     });
     byId("logout").addEventListener("click", () => {
       keep(null);

@@ -23,8 +23,8 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 The dashboard listens on 127.0.0.1 only, and works while any node runs. Every node
 serves the same page too, for example on http://localhost:12000
 
-With an access token, every user of this host can use the dashboard with the
-rights of that token.")]
+With an access token or a client certificate, open the printed URL. It contains a
+secret, which keeps the other users of this host out.")]
 pub(crate) struct DashboardArgs {
     /// The port to listen on
     #[arg(long, value_name = "PORT", default_value_t = PORT, value_parser = port)]

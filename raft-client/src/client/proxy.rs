@@ -9,7 +9,7 @@ use hyper::header::HeaderMap;
 use super::administration::is_for_operators;
 use super::api_request::{ApiRequest, Idempotency};
 use super::connection::ApiResponse;
-use super::{Client, ClientError};
+use super::{Client, ClientError, Token};
 
 /// A request to forward.
 #[derive(Debug)]
@@ -28,6 +28,18 @@ pub struct ProxyRequest {
 }
 
 impl Client {
+    /// The tokens that forwarded requests may carry.
+    #[doc(hidden)]
+    pub fn own_tokens(&self) -> Vec<Token> {
+        self.shared.endpoints.given.iter().flat_map(|endpoint| endpoint.tokens.clone()).collect()
+    }
+
+    /// Whether forwarded requests may use a client certificate.
+    #[doc(hidden)]
+    pub fn has_certificate(&self) -> bool {
+        self.shared.endpoints.connector.has_client_certificate
+    }
+
     /// Sends a request to one node after another until one responds.
     ///
     /// # Errors

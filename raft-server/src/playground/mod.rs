@@ -35,7 +35,7 @@ The playground needs no cluster: its servers are simulated, and run the code of
 a real node. It has guided tours, and lets you kill servers, partition the
 network and wipe disks. It listens on 127.0.0.1 only.
 
-Every user of this host can see the keys and values in FILE.")]
+Only the printed URL shows FILE, because it contains a secret.")]
 pub(crate) struct PlaygroundArgs {
     /// A node's recording to show, or a run that raft-sim has saved
     #[arg(value_name = "FILE")]
@@ -52,16 +52,14 @@ pub(crate) struct PlaygroundArgs {
 pub(crate) fn run(args: &PlaygroundArgs) -> Result<(), Failure> {
     // A check that fails is a panic, which the page shows.
     std::panic::set_hook(Box::new(|_| {}));
-    let given = args.file.as_deref().map(read).transpose()?.unwrap_or_default();
-    let site =
-        PlaygroundServer::bind(args.port).map_err(|error| Failure::usage(format!("{error} with --port")))?;
-    let place = if given.is_empty() { "" } else { "#file" };
-    let film = move |link: &str, sent: &[u8]| answer(link, if sent.is_empty() { &given } else { sent });
+    let given = args.file.as_deref().map(read).transpose()?;
+    let site = PlaygroundServer::bind(args.port, given)
+        .map_err(|error| Failure::usage(format!("{error} with --port")))?;
     crate::run_to_completion(async {
         let mut signals = Signals::install_for_server().map_err(Failure::usage)?;
-        print_stdout(&format!("The playground is at http://localhost:{}/{place} until Ctrl-C.", args.port));
+        print_stdout(&format!("The playground is at {} until Ctrl-C.", site.url()));
         tokio::select! {
-            served = site.serve(FILES, film) => served.map_err(Failure::general),
+            served = site.serve(FILES, answer) => served.map_err(Failure::general),
             () = signals.next() => Ok(()),
         }
     })

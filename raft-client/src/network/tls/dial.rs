@@ -39,6 +39,8 @@ pub struct Connector {
     security: Security,
     resolver: Resolver,
     pub(crate) advice: TlsAdvice,
+    /// Whether it is a client's, and has a certificate.
+    pub(crate) has_client_certificate: bool,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -66,7 +68,8 @@ impl Connector {
     /// # Errors
     /// When a file cannot be used.
     pub(crate) fn for_client(tls: &ClientTls) -> Result<Connector, TlsError> {
-        Ok(Connector::new(Security::Client(Arc::new(files::load_client_config(tls)?))))
+        let security = Security::Client(Arc::new(files::load_client_config(tls)?));
+        Ok(Connector { has_client_certificate: tls.identity.is_some(), ..Connector::new(security) })
     }
 
     /// Whether it can use TLS.

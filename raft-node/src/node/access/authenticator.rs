@@ -43,9 +43,14 @@ impl<'a> Credentials<'a> {
         }
     }
 
+    /// The client's token.
+    pub(crate) fn token(self) -> Option<&'a str> {
+        self.authorization.and_then(bearer)
+    }
+
     /// The common name that identifies the client, if it has no token.
     pub(crate) fn common_name(self) -> Option<&'a str> {
-        self.certificate?.common_name().filter(|_| self.authorization.and_then(bearer).is_none())
+        self.certificate?.common_name().filter(|_| self.token().is_none())
     }
 }
 
@@ -114,7 +119,7 @@ impl Authenticator {
         if !self.has_tokens() {
             return Authentication::Known(Caller::Nobody);
         }
-        let Some(token) = credentials.authorization.and_then(bearer) else {
+        let Some(token) = credentials.token() else {
             return match credentials.common_name().map(|name| self.owner(name, |_| true)) {
                 Some(Some(owner)) => Authentication::Known(owner),
                 _ if !self.needs_token() => Authentication::Known(Caller::Nobody),

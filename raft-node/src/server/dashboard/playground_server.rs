@@ -3,12 +3,13 @@
 use std::net::TcpListener;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use hyper::Method;
 use hyper::header::{CONTENT_SECURITY_POLICY, HeaderValue};
 use hyper::http::request::Parts;
 use tokio::sync::{Semaphore, watch};
 
-use super::assets;
+use super::{PageSecret, assets};
 use crate::api::error::StartError;
 use crate::node;
 use crate::server::http::body::{self, RequestBody};
@@ -31,19 +32,46 @@ const POLICY: &str = "default-src 'self'; frame-ancestors 'none'";
 
 /// A server that listens on its port but does not serve yet.
 #[derive(Debug)]
-pub struct PlaygroundServer(TcpListener);
+pub struct PlaygroundServer {
+    listener: TcpListener,
+    port: u16,
+    file: Option<PrivateFile>,
+}
+
+/// A file that only pages with the secret may show.
+#[derive(Debug)]
+struct PrivateFile {
+    content: Bytes,
+    secret: PageSecret,
+}
 
 impl PlaygroundServer {
-    /// Listens on `port` of 127.0.0.1.
+    /// Listens on `port` of 127.0.0.1. Only those who have the [URL](PlaygroundServer::url) see `file`.
     ///
     /// # Errors
     /// When the port is not available.
-    pub fn bind(port: u16) -> Result<PlaygroundServer, StartError> {
-        node::listen("127.0.0.1", port).map(PlaygroundServer)
+    pub fn bind(port: u16, file: Option<Vec<u8>>) -> Result<PlaygroundServer, StartError> {
+        let file = match file {
+            Some(content) => {
+                Some(PrivateFile { content: content.into(), secret: PageSecret::new(Vec::new())? })
+            }
+            None => None,
+        };
+        Ok(PlaygroundServer { listener: node::listen("127.0.0.1", port)?, port, file })
+    }
+
+    /// Returns the page's URL. With a file, it contains a secret.
+    #[must_use]
+    pub fn url(&self) -> String {
+        match &self.file {
+            Some(file) => file.secret.url(self.port),
+            None => format!("http://localhost:{}/", self.port),
+        }
     }
 
     /// Serves `files` by their names, and the dashboard's below `dashboard/`, until the future is dropped.
-    /// `film` answers `POST /film`, on another thread: it gets the query and the body, and returns JSON.
+    /// `film` answers `POST /film`, on another thread: it gets the query and the page's file, and
+    /// returns JSON.
     ///
     /// # Errors
     /// When the operating system reports an error.
@@ -54,13 +82,14 @@ impl PlaygroundServer {
     ) -> Result<(), StartError> {
         let pages = PlaygroundHandler {
             files,
+            private: self.file,
             film: Arc::new(film),
             origins: OriginPolicy::local(),
             bodies: MemoryBudget::new(DEFAULT_BUDGET_BYTES),
             permits: Arc::new(Semaphore::new(MAX_CONCURRENT_RUNS)),
         };
         let connections = Connections::new(limit_within_rlimit(MAX_CONNECTIONS), RequestLimits::default());
-        let listener = tokio::net::TcpListener::from_std(self.0).map_err(StartError::System)?;
+        let listener = tokio::net::TcpListener::from_std(self.listener).map_err(StartError::System)?;
         let (_stop, stopped) = watch::channel(false);
         server::run(listener, Arc::default(), Arc::new(pages), connections, stopped).await;
         Ok(())
@@ -71,6 +100,7 @@ type RunSimulation = dyn Fn(&str, &[u8]) -> String + Send + Sync;
 
 struct PlaygroundHandler {
     files: &'static [(&'static str, &'static str)],
+    private: Option<PrivateFile>,
     film: Arc<RunSimulation>,
     origins: OriginPolicy,
     bodies: MemoryBudget,
@@ -109,7 +139,11 @@ impl PlaygroundHandler {
     ) -> Result<Response, Problem> {
         // A browser sends this media type for a page of another origin only if the server agrees.
         input::media(&parts.headers, ["application/octet-stream"].into_iter())?;
-        let (file, reservation) = body::read(body, DEFAULT_BUDGET_BYTES, &self.bodies, connection).await?;
+        let (sent, reservation) = body::read(body, DEFAULT_BUDGET_BYTES, &self.bodies, connection).await?;
+        let file = match &self.private {
+            Some(private) if sent.is_empty() && private.secret.admits(parts) => private.content.clone(),
+            _ => sent,
+        };
         let permit = self.permits.clone().acquire_owned().await;
         let link = parts.uri.query().unwrap_or("").to_owned();
         let film = self.film.clone();
@@ -119,7 +153,7 @@ impl PlaygroundHandler {
             film(&link, &file)
         });
         let text = made.await.map_err(|error| Problem::new(Code::Overloaded, error.to_string()))?;
-        Ok(response::json(bytes::Bytes::from(text)))
+        Ok(response::json(Bytes::from(text)))
     }
 }
 

@@ -6,6 +6,7 @@ use std::net::{Ipv4Addr, TcpListener};
 
 use matchit::InsertError;
 
+use super::PageSecret;
 use crate::api::error::StartError;
 use crate::client::{Client, ClientConfig, ClientError, Credentials};
 use crate::node;
@@ -32,6 +33,8 @@ pub struct StandaloneDashboard {
     pub(crate) listener: TcpListener,
     port: u16,
     pub(crate) client: Client,
+    /// `None` if the client has no credentials.
+    pub(crate) secret: Option<PageSecret>,
 }
 
 impl StandaloneDashboard {
@@ -43,8 +46,9 @@ impl StandaloneDashboard {
         StandaloneDashboard::bind_with(port, config, Credentials::default())
     }
 
-    /// As [`StandaloneDashboard::bind`], with these credentials for the nodes. Everybody who can reach the
-    /// port uses them.
+    /// As [`StandaloneDashboard::bind`], with these credentials for the nodes. With a token or a client
+    /// certificate, also from the environment, it serves only those who have its
+    /// [URL](StandaloneDashboard::url) or that token.
     ///
     /// # Errors
     /// As [`StandaloneDashboard::bind`], and when a file for TLS or the token cannot be used.
@@ -55,12 +59,18 @@ impl StandaloneDashboard {
     ) -> Result<StandaloneDashboard, DashboardError> {
         let client = Client::with_credentials(config, credentials)?;
         let listener = node::listen(&HOST.to_string(), port)?;
-        Ok(StandaloneDashboard { listener, port, client })
+        let tokens = client.own_tokens();
+        let has_credentials = !tokens.is_empty() || client.has_certificate();
+        let secret = has_credentials.then(|| PageSecret::new(tokens)).transpose()?;
+        Ok(StandaloneDashboard { listener, port, client, secret })
     }
 
-    /// Returns the dashboard's URL.
+    /// Returns the dashboard's URL. If the dashboard has credentials, the URL contains a secret.
     #[must_use]
     pub fn url(&self) -> String {
-        format!("http://localhost:{}", self.port)
+        match &self.secret {
+            Some(secret) => secret.url(self.port),
+            None => format!("http://localhost:{}", self.port),
+        }
     }
 }

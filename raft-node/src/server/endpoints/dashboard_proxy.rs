@@ -17,7 +17,9 @@ use crate::api::protocol::{
     IDEMPOTENCY_ANSWERED_BELOW, IDEMPOTENCY_KEY, IDEMPOTENCY_SEQUENCE, RAFT_REVISION,
 };
 use crate::client::{ApiResponse, Client, ClientError, ProxyRequest};
-use crate::server::dashboard::{Dashboard, DashboardError, MemberSource, StandaloneDashboard};
+use crate::server::dashboard::{
+    Dashboard, DashboardError, DashboardResource, MemberSource, PageSecret, StandaloneDashboard,
+};
 use crate::server::http::body::{self, RequestBody};
 use crate::server::http::connections::{Connections, limit_within_rlimit};
 use crate::server::http::cors::OriginPolicy;
@@ -48,6 +50,7 @@ impl StandaloneDashboard {
             requests: MemoryBudget::new(DEFAULT_BUDGET_BYTES),
             responses: MemoryBudget::new(DEFAULT_BUDGET_BYTES),
             client: self.client,
+            secret: self.secret,
         };
         let connections =
             Connections::new(limit_within_rlimit(Limits::default().connections), RequestLimits::default());
@@ -64,6 +67,7 @@ struct DashboardProxy {
     requests: MemoryBudget,
     responses: MemoryBudget,
     client: Client,
+    secret: Option<PageSecret>,
 }
 
 /// No path counts as unary: a browser sends few requests, and hyper handles all of them.
@@ -85,6 +89,7 @@ impl DashboardProxy {
             return router::options(parts.uri.path());
         }
         let RouteMatch { route, named } = router::find(&parts.method, parts.uri.path())?;
+        self.check_secret(route, parts)?;
         if let RouteHandler::Page(part) = route.run {
             return self.dashboard.serve(part, named, &parts.uri, None);
         }
@@ -111,6 +116,18 @@ impl DashboardProxy {
         let result = result.map_err(problem)?;
         let reservation = self.responses.fit(page, result.body.len()).await?;
         Ok(response(result, reservation))
+    }
+
+    /// Keeps the host's other users from using the client's credentials. The page's files have no data.
+    fn check_secret(&self, route: &Route, parts: &Parts) -> Result<(), Problem> {
+        let is_file =
+            matches!(route.run, RouteHandler::Page(DashboardResource::Document | DashboardResource::File));
+        if is_file || self.secret.as_ref().is_none_or(|secret| secret.admits(parts)) {
+            return Ok(());
+        }
+        let detail = "this dashboard has credentials: open the URL that it printed at its start, or give the \
+                      token that it was started with";
+        Err(Problem::new(Code::Unauthorized, detail))
     }
 
     /// Passes a backup on while it arrives. A backup that is incomplete or corrupt breaks the response off.
