@@ -310,15 +310,25 @@ def test_random_bytes_after_the_upgrade(target: Node) -> None:
 def test_a_proxied_connection_is_not_multiplexed(target: Node, header: bytes) -> None:
     """The proxy could not apply its path rules to the calls."""
     with target.http.connect() as sock:
-        head = b"GET /livez HTTP/1.1\r\nhost: x\r\nconnection: upgrade\r\nupgrade: raft-frames\r\n"
+        head = b"GET /multiplex HTTP/1.1\r\nhost: x\r\nconnection: upgrade\r\nupgrade: raft-frames\r\n"
         sock.sendall(head + header + b"\r\n\r\n")
         assert status_of(sock.recv(65536)) == 200
+
+
+@pytest.mark.parametrize("protocol", ["raft-frames", "raft-http2"])
+def test_a_health_check_does_not_open_the_other_paths(target: Node, protocol: str) -> None:
+    """A proxy may publish only that path."""
+    headers = f"host: x\r\nconnection: upgrade\r\nupgrade: {protocol}\r\n"
+    for path, status in [("/livez", 200), ("/readyz", 200), ("/health", 200), ("/multiplex", 101)]:
+        with target.http.connect() as sock:
+            sock.sendall(f"GET {path} HTTP/1.1\r\n{headers}\r\n".encode())
+            assert status_of(sock.recv(65536)) == status, path
 
 
 @pytest.mark.full
 def test_random_bytes_instead_of_calls(target: Node) -> None:
     """Only the connection is closed."""
-    head = b"GET /livez HTTP/1.1\r\nhost: x\r\nconnection: upgrade\r\nupgrade: raft-frames\r\n\r\n"
+    head = b"GET /multiplex HTTP/1.1\r\nhost: x\r\nconnection: upgrade\r\nupgrade: raft-frames\r\n\r\n"
     chance = random.Random(10)
     frames = [chance.randbytes(chance.randrange(1, 3000)) for _ in range(30)]
     # A length, a call id, and an invalid call.

@@ -36,6 +36,7 @@ ROUTES: dict[str, list[tuple[str, str, Any]]] = {
     "nothing": [
         ("GET", "/health", None),
         ("GET", "/livez", None),
+        ("GET", "/multiplex", None),
         ("GET", "/readyz", None),
         ("GET", "/openapi.json", None),
         ("GET", "/", None),

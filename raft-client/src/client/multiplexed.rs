@@ -10,11 +10,12 @@ use std::task::{Context, Poll};
 
 use bytes::{Buf as _, Bytes, BytesMut};
 use hyper::header::AUTHORIZATION;
-use tokio::io::{AsyncReadExt as _, AsyncWrite as _, AsyncWriteExt as _};
+use tokio::io::{AsyncReadExt as _, AsyncWrite as _, AsyncWriteExt as _, copy, sink};
 use tokio::sync::{mpsc, oneshot};
 
 use super::connection::{ApiResponse, MAX_RESPONSE_BYTES, TransportError, media_type};
 use crate::api::protocol::frames::{self, Frame, UPGRADE_PROTOCOL};
+use crate::api::protocol::{LIVENESS_PATH, MULTIPLEX_PATH};
 use crate::client::Token;
 use crate::network::tls::Stream;
 
@@ -276,25 +277,47 @@ pub(super) async fn request_upgrade(
     endpoint: &str,
     token: Option<&Token>,
 ) -> io::Result<u16> {
-    let mut request = format!(
-        "GET /livez HTTP/1.1\r\nhost: {endpoint}\r\nconnection: upgrade\r\n\
-             upgrade: {protocol}\r\n"
-    )
-    .into_bytes();
+    let mut headers =
+        format!("host: {endpoint}\r\nconnection: upgrade\r\nupgrade: {protocol}\r\n").into_bytes();
     if let Some(token) = token {
-        request
+        headers
             .extend([AUTHORIZATION.as_str().as_bytes(), b": ", token.header().as_bytes(), b"\r\n"].concat());
     }
-    request.extend_from_slice(b"\r\n");
-    stream.write_all(&request).await?;
+    let first = request_path(stream, MULTIPLEX_PATH, &headers).await?;
+    let (404, Some(unread)) = (first.status, first.unread) else { return Ok(first.status) };
+    // Nodes up to release 0.12.0 switch at this path. A proxy may close the connection instead.
+    let second = async {
+        copy(&mut (&mut *stream).take(unread), &mut sink()).await?;
+        request_path(stream, LIVENESS_PATH, &headers).await
+    };
+    Ok(second.await.map_or(first.status, |second| second.status))
+}
+
+/// The head of the response to a request for an upgrade.
+struct UpgradeResponse {
+    status: u16,
+    /// How many bytes of the body are still to be read, if its length is known.
+    unread: Option<u64>,
+}
+
+async fn request_path(stream: &mut Stream, path: &str, headers: &[u8]) -> io::Result<UpgradeResponse> {
+    stream.write_all(&[b"GET ", path.as_bytes(), b" HTTP/1.1\r\n", headers, b"\r\n"].concat()).await?;
     stream.flush().await?;
     let mut read = Vec::with_capacity(MIN_READ_CAPACITY);
     while stream.read_buf(&mut read).await? > 0 {
         let mut headers = [httparse::EMPTY_HEADER; MAX_HEADERS];
         let mut response = httparse::Response::new(&mut headers);
-        if response.parse(&read).map_err(|error| frames::invalid(error.to_string()))?.is_complete() {
-            return Ok(response.code.unwrap_or_default());
+        let parsed = response.parse(&read).map_err(|error| frames::invalid(error.to_string()))?;
+        if let httparse::Status::Complete(head_length) = parsed {
+            let length = content_length(response.headers);
+            let unread = length.and_then(|length| length.checked_sub((read.len() - head_length) as u64));
+            return Ok(UpgradeResponse { status: response.code.unwrap_or_default(), unread });
         }
     }
     Err(io::ErrorKind::UnexpectedEof.into())
+}
+
+fn content_length(headers: &[httparse::Header<'_>]) -> Option<u64> {
+    let header = headers.iter().find(|header| header.name.eq_ignore_ascii_case("content-length"))?;
+    str::from_utf8(header.value).ok()?.parse().ok()
 }

@@ -66,3 +66,7 @@ pub const HTTP2_UPGRADE_PROTOCOL: &str = "raft-http2";
 
 /// The path of the liveness probe, which needs no token.
 pub const LIVENESS_PATH: &str = "/livez";
+
+/// The path at which a client switches to HTTP/2 or to the multiplexed protocol. It is outside `/api/`, so
+/// that a proxy which passes only that prefix, or only health checks, does not pass it.
+pub const MULTIPLEX_PATH: &str = "/multiplex";

@@ -27,7 +27,7 @@ async fn a_half_closed_connection_gets_all_responses() {
 #[tokio::test]
 async fn calls_complete_after_the_client_has_stopped_sending() {
     let server = start(10).await;
-    let ask = "GET /livez HTTP/1.1\r\nHost: h\r\nUpgrade: raft-frames\r\n";
+    let ask = "GET /multiplex HTTP/1.1\r\nHost: h\r\nUpgrade: raft-frames\r\n";
     let mut stream = server.send(&format!("{ask}\r\n")).await;
     let response = read_until(&mut stream, "\r\n\r\n").await;
     assert!(response.starts_with("HTTP/1.1 200 "), "it asked a proxy, and not this server: {response}");
@@ -88,7 +88,7 @@ async fn a_refusal_waits_for_the_rest_of_a_short_body() {
 #[tokio::test]
 async fn a_call_that_arrives_with_the_upgrade_request_is_served() {
     let server = start(10).await;
-    let upgrade = "GET /livez HTTP/1.1\r\nHost: h\r\nUpgrade: raft-frames\r\nConnection: upgrade\r\n\r\n";
+    let upgrade = "GET /multiplex HTTP/1.1\r\nHost: h\r\nUpgrade: raft-frames\r\nConnection: upgrade\r\n\r\n";
     let mut call = Vec::new();
     frames::encode(
         &CallHead { method: "PUT", target: "/", timeout_ms: None, content_type: None, step: None },
