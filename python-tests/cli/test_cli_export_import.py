@@ -33,6 +33,20 @@ def test_files_as_editors_save_them(client_cli: Cli, tmp_path: Path, encoding: s
         assert len({row["revision"] for row in client_cli.json("get", "--all")["items"]}) == 1
 
 
+def test_json_that_looks_like_bytes_is_refused_or_kept(client_cli: Cli) -> None:
+    valid = '{"$base64":"aGk="}'
+    assert "stands for bytes" in client_cli.run("set", "k", valid, "--json").one_line_error()
+    headers = {"content-type": "application/json"}
+    assert client_cli.node.http.request("PUT", "/api/raw/k", valid.encode(), headers).status == 400
+
+    client_cli.ok("set", "k", '{"$base64":"not Base64"}', "--json")
+    exported = client_cli.ok("export")
+    assert json.loads(exported) == [{"key": "k", "value": {"$base64": "not Base64"}, "type": "json"}]
+    client_cli.ok("delete", "k")
+    client_cli.ok("import", "-", stdin=exported)
+    assert client_cli.ok("export") == exported
+
+
 def test_ttls_consuls_format_and_an_empty_export(client_cli: Cli) -> None:
     assert client_cli.ok("import", "-", stdin=client_cli.ok("export")) == "imported 0 keys\n"
     client_cli.ok(
@@ -53,6 +67,8 @@ def test_a_bad_record_is_named_and_nothing_changes(client_cli: Cli) -> None:
         ('{"key":"b","value":1,"ttl_ms":-1}', "`ttl_ms` is -1"),
         ('{"key":"b","value":1,"lease":"x"}', '`lease` is "x"'),
         ('{"key":"b","value":{"$base64":"!"}}', "not valid Base64"),
+        ('{"key":"b","value":{"$base64":"aGk="},"type":"json"}', "stands for bytes"),
+        ('{"key":"b","value":1,"type":"text"}', '`type` is "text"'),
         ('{"key":"b","flags":0,"value":5}', "a string in Base64"),
         ('{"key":"","value":1}', "0 bytes"),
         ('{"key":"a","value":2}', "the same key as record 1"),

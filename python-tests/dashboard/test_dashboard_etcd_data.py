@@ -131,7 +131,7 @@ def test_saving_changes_only_what_was_edited(
     ]
     if not is_edited:
         values += [("json", text) for text in (b'"\\u00e9\\/"', b'"7"', b'""', b"1E400", b"[1,\r\n2,\n3]")]
-        values += [("json", text) for text in (b" 7\n", b'{"$base64": "AA=="}', b'"\\u0000"', b"null")]
+        values += [("json", text) for text in (b" 7\n", b'{"$base64": "AA"}', b'"\\u0000"', b"null")]
         values += [("octet-stream", data) for data in (b"", b"a\rb\n", b'"7"', b'{"$base64":"AA=="}')]
         values += [("octet-stream", random.Random(seed()).randbytes(40_000))]
     dashboard = open_dashboard(shared_cluster[0])

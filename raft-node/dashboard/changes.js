@@ -59,7 +59,7 @@ export class Changes {
       const value = typeof json === "function" ? json(before.json) : { json };
       if (value.error !== undefined) return outcome("error", value.error, []);
       if (becomesBytes(value.json, before.json)) {
-        const reason = "An object whose only field is $base64 would be stored as bytes. Write it with PUT /api/raw.";
+        const reason = "An object whose only field is $base64 stands for bytes. Add another field.";
         return outcome("error", `${quoted(key)} was not set`, [reason]);
       }
       return this.#set(key, value.json, before, lease === undefined ? before.lease : lease, newName());

@@ -20,7 +20,8 @@ export function kindOf(json) {
 }
 
 /**
- * `PUT /api/raw` can store a JSON object that has the form of encoded bytes. A trailing space tells the two apart.
+ * A stored JSON object can have the form of encoded bytes, if it is from an older release or its Base64 is invalid.
+ * A trailing space tells the two apart.
  * @param {string} json A stored value that is known to be JSON.
  * @returns {string} The value, for which `kindOf` does not return bytes.
  */

@@ -10,7 +10,7 @@ use serde::de::DeserializeOwned;
 use super::{KeyValue, Keys, Value};
 use crate::api::encoding_check::{EncodingCheck, Format};
 use crate::api::floats::read_exactly;
-use crate::api::value::{self, InvalidJson};
+use crate::api::value;
 use crate::failure::Failure;
 
 /// Stores any `Serialize` type as JSON: `store.set("limits", Json(&limits))`. Floats must be finite.
@@ -75,8 +75,8 @@ impl<const N: usize> IntoValue for &[u8; N] {
 pub(crate) fn validated(value: impl IntoValue) -> Result<Value, Failure> {
     let value = value.into_value()?;
     let Value::Json(text) = &value else { return Ok(value) };
-    let parsed = serde_json::from_slice(text).map_err(|error| InvalidJson::NotJson(error.to_string()))?;
-    Ok(value::part_of(text, parsed)?)
+    value::check(&value)?;
+    Ok(Value::Json(text.slice_ref(text.trim_ascii())))
 }
 
 /// A selection of keys: one key, a [`prefix`], a range such as `"a".."n"`, or any [`Keys`].

@@ -9,6 +9,7 @@ use raft_node::value::{BytesAs, push_json};
 
 use super::selection::Pages;
 use super::stdio::write_stdout;
+use super::value_type::resembles_bytes;
 use crate::failure::Failure;
 use crate::progress::Progress;
 
@@ -36,6 +37,9 @@ pub(super) async fn run(store: &Store, prefix: &str) -> Result<(), Failure> {
             push_key(&mut json, &item.key);
             json.extend_from_slice(b",\"value\":");
             item.value.iter().for_each(|value| push_json(&mut json, value, BytesAs::Base64));
+            if item.value.as_ref().is_some_and(resembles_bytes) {
+                json.extend_from_slice(br#","type":"json""#);
+            }
             json.extend(ttl.bytes().chain(*b"}"));
             count += 1;
             progress.iter_mut().for_each(|progress| progress.show(format_args!("exported {count} keys")));

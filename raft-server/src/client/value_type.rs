@@ -2,6 +2,7 @@
 //! stands for the key's current value, bytes stay bytes, and other text is a string, as scripts expect.
 
 use std::borrow::Cow;
+use std::collections::HashMap;
 use std::ffi::OsString;
 use std::fmt;
 
@@ -41,6 +42,14 @@ impl fmt::Display for ValueType {
             ValueType::Bytes => "bytes",
         })
     }
+}
+
+/// Whether a value is JSON that differs from encoded bytes only by its invalid Base64. In a file, it could be
+/// a corrupt binary value, so an export marks it with `"type":"json"`.
+pub(super) fn resembles_bytes(value: &Value) -> bool {
+    let Value::Json(json) = value else { return false };
+    let has_only_that_field = |fields: HashMap<&str, String>| fields.into_keys().eq(["$base64"]);
+    json.contains(&b'$') && serde_json::from_slice(json).is_ok_and(has_only_that_field)
 }
 
 /// A value whose type is not known yet.

@@ -122,7 +122,9 @@ fn raw(body: &Bytes) {
         Ok(Value::Bytes(_)) => panic!("JSON was taken for bytes"),
         Err(refusal) => {
             check_problem_document(&refusal, &[400, 413]);
-            assert!(!text.is_some_and(is_valid_value), "a valid value is refused: {body:?}");
+            let is_bytes =
+                text.is_some_and(|text| matches!(value::from_json(text.get()), Ok(Value::Bytes(_))));
+            assert!(is_bytes || !text.is_some_and(is_valid_value), "a valid value is refused: {body:?}");
         }
     }
 }

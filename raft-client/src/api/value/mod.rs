@@ -18,7 +18,7 @@ pub use validation::MAX_DEPTH;
 /// Why a text cannot be stored as JSON. The messages continue a sentence that begins with `the value`.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidJson {
-    /// The text is not a single JSON value. Contains the parser's message.
+    /// The text is not a single JSON value, or it represents bytes. Contains the reason.
     #[error("is not JSON: {0}")]
     NotJson(String),
     /// The text contains half of a surrogate pair as an escape sequence.
@@ -56,7 +56,7 @@ pub fn from_json(text: &str) -> Result<Value, InvalidJson> {
     let value: &RawValue =
         serde_json::from_str(text).map_err(|error| InvalidJson::NotJson(error.to_string()))?;
     let body = Bytes::copy_from_slice(value.get().as_bytes());
-    match bytes_in(value.get()) {
+    match bytes_in(&body) {
         Some(data) => Ok(Value::Bytes(data)),
         None => check_readable(&body).map(|()| Value::Json(body)),
     }
@@ -74,7 +74,7 @@ pub fn to_json(value: &Value, bytes_as: BytesAs) -> String {
 /// Converts JSON text that is a part of `body`. Does not check it.
 #[doc(hidden)]
 pub fn decode(body: &Bytes, text: &str) -> Value {
-    bytes_in(text).map_or_else(|| Value::Json(body.slice_ref(text.as_bytes())), Value::Bytes)
+    bytes_in(text.as_bytes()).map_or_else(|| Value::Json(body.slice_ref(text.as_bytes())), Value::Bytes)
 }
 
 /// Converts a JSON value that is a part of `body`, and shares its memory.
@@ -91,11 +91,13 @@ pub fn part_of(body: &Bytes, part: &RawValue) -> Result<Value, InvalidJson> {
 }
 
 /// Returns the bytes that `{"$base64":"…"}` represents.
-fn bytes_in(text: &str) -> Option<Bytes> {
-    if !text.starts_with('{') {
+fn bytes_in(text: &[u8]) -> Option<Bytes> {
+    // Other objects are not parsed. The field's name may begin with an escape sequence.
+    let fields = text.trim_ascii_start().strip_prefix(b"{")?.trim_ascii_start();
+    if !matches!(fields, [b'"', b'$' | b'\\', ..]) {
         return None;
     }
-    let Base64 { data } = serde_json::from_str(text).ok()?;
+    let Base64 { data } = serde_json::from_slice(text).ok()?;
     STANDARD.decode(data.as_bytes()).ok().map(Bytes::from)
 }
 
@@ -112,9 +114,13 @@ pub fn check(value: &Value) -> Result<(), InvalidJson> {
     check_readable(text)
 }
 
-/// Refuses JSON that common parsers could not read.
+/// Refuses JSON that common parsers could not read, or that listings could not tell from bytes.
 #[doc(hidden)]
 pub fn check_readable(text: &[u8]) -> Result<(), InvalidJson> {
+    if bytes_in(text).is_some() {
+        let reason = r#"{"$base64":"…"} stands for bytes. Add another field, or store the bytes themselves"#;
+        return Err(InvalidJson::NotJson(reason.to_owned()));
+    }
     if validation::has_lone_surrogate(text) {
         return Err(InvalidJson::HalfAPair);
     }
@@ -193,6 +199,17 @@ mod tests {
         for json in ["{\"$base64\":\"AP8\"}", "{\"$base64\":\"!!\"}", "{\"$base64\":\"AP8=\",\"x\":1}", "{}"]
         {
             assert!(matches!(read(json), Value::Json(_)), "{json}");
+        }
+    }
+
+    #[test]
+    fn json_that_listings_would_show_as_bytes_is_refused() {
+        let check = |text: &'static str| check(&Value::Json(text.into()));
+        for text in [r#"{"$base64":"aGk="}"#, " {\n\"$base64\" : \"\"} ", r#"{"\u0024base64":"aGk\u003d"}"#] {
+            assert!(check(text).unwrap_err().to_string().contains("stands for bytes"), "{text}");
+        }
+        for text in [r#"{"$base64":"aGl="}"#, r#"{"$base64":"aGk=","a":1}"#, r#"[{"$base64":"aGk="}]"#] {
+            assert_eq!(check(text), Ok(()), "{text}");
         }
     }
 

@@ -386,11 +386,11 @@ mod tests {
 
     #[test]
     fn raw_bodies_keep_the_type_they_are_sent_with() {
-        let json = parse_raw(Bytes::from_static(b" {\"$base64\":\"AP8=\"} "), MediaType::Json, 64).unwrap();
-        assert_eq!(json, Value::Json(Bytes::from_static(b"{\"$base64\":\"AP8=\"}")));
+        let json = parse_raw(Bytes::from_static(b" {\"$base64\":\"AP8\"} "), MediaType::Json, 64).unwrap();
+        assert_eq!(json, Value::Json(Bytes::from_static(b"{\"$base64\":\"AP8\"}")));
         let data = parse_raw(Bytes::from_static(b"{"), MediaType::OctetStream, 64).unwrap();
         assert_eq!(data, Value::Bytes(Bytes::from_static(b"{")));
-        for bad in ["", "{", "1 2"] {
+        for bad in ["", "{", "1 2", r#"{"$base64":"AP8="}"#] {
             let body = Bytes::copy_from_slice(bad.as_bytes());
             assert_eq!(parse_raw(body, MediaType::Json, 64).unwrap_err().code, Code::BadRequest, "{bad:?}");
         }

@@ -13,6 +13,8 @@ use raft_node::value::from_json;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
+use crate::client::value_type::resembles_bytes;
+
 const EXAMPLE: &str = r#"{"key":"a","value":1}"#;
 
 /// A key to set. It displays as its position and key.
@@ -50,6 +52,9 @@ struct Fields<'a> {
     key_base64: Option<String>,
     #[serde(borrow)]
     value: &'a RawValue,
+    /// `json` says that the value is not bytes, although it may resemble them.
+    #[serde(rename = "type")]
+    value_type: Option<String>,
     ttl_ms: Option<serde_json::Number>,
     lease: Option<String>,
     /// Marks a record of `consul kv export`, whose value is a string in Base64.
@@ -95,8 +100,8 @@ fn record(number: usize, json: &str) -> Result<Record, String> {
     if !json.starts_with('{') {
         return Err(format!("expected an object such as {EXAMPLE}"));
     }
-    let Fields { key, key_base64, value, ttl_ms, lease, flags } =
-        serde_json::from_str(json).map_err(|error| {
+    let Fields { key, key_base64, value, value_type, ttl_ms, lease, flags } = serde_json::from_str(json)
+        .map_err(|error| {
             // The position is relative to the record.
             let position = format!(" at line {} column {}", error.line(), error.column());
             format!("{}; each key needs a record such as {EXAMPLE}", error.to_string().replace(&position, ""))
@@ -120,6 +125,7 @@ fn record(number: usize, json: &str) -> Result<Record, String> {
         },
         Some(flags) => return Err(format!("Consul's `flags` cannot be stored: change {flags} to 0")),
     };
+    check_type(&value, value_type.as_deref())?;
     if value.len() > MAX_VALUE_BYTES {
         return Err(format!(
             "the value has {} bytes: no node accepts more than {MAX_VALUE_BYTES}",
@@ -133,13 +139,20 @@ fn record(number: usize, json: &str) -> Result<Record, String> {
 }
 
 fn parse_value(json: &str) -> Result<Value, String> {
-    let value = from_json(json).map_err(|error| format!("the value {error}"))?;
-    // Elsewhere, this is ordinary JSON. In a file, it is far more likely a corrupt binary value.
-    let is_binary = |fields: HashMap<&str, String>| fields.into_keys().eq(["$base64"]);
-    if matches!(value, Value::Json(_)) && serde_json::from_str(json).is_ok_and(is_binary) {
-        return Err("the value is not valid Base64".to_owned());
+    from_json(json).map_err(|error| format!("the value {error}"))
+}
+
+fn check_type(value: &Value, value_type: Option<&str>) -> Result<(), String> {
+    match (value_type, value) {
+        (None, _) if resembles_bytes(value) => {
+            Err(r#"the value is not valid Base64: if it is meant as JSON, add "type":"json""#.to_owned())
+        }
+        (None, _) | (Some("json"), Value::Json(_)) => Ok(()),
+        (Some("json"), Value::Bytes(_)) => {
+            Err(r#"`type` is "json", but the value stands for bytes: add another field to it"#.to_owned())
+        }
+        (Some(other), _) => Err(format!(r#"`type` is {other:?}, but must be "json" or absent"#)),
     }
-    Ok(value)
 }
 
 fn parse_ttl(ms: &serde_json::Number) -> Result<Duration, String> {
