@@ -3,6 +3,7 @@
 import base64
 import json
 import random
+import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -125,6 +126,14 @@ def test_values_survive_a_round_trip(client_cli: Cli, dashboard_api: Http, round
         cli.ok("delete", "--all")
         cli.binary("import", "-", stdin=exported)
         assert stored(cli) == original, "export and import"
+
+
+def test_input_that_may_be_utf16_needs_a_flag(client_cli: Cli) -> None:
+    command = [*client_cli.command, "set", "k", "-"]
+    done = subprocess.run(command, input=b"\xff\xfe\x8c\x8d", capture_output=True, check=False)
+    assert done.returncode == 2
+    assert b"--string" in done.stderr
+    assert b"--bytes" in done.stderr
 
 
 @pytest.mark.full

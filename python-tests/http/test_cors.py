@@ -77,3 +77,21 @@ def test_a_page_of_an_allowed_origin_uses_the_api(shared_cluster: Cluster, brows
         assert call(page, "POST", "/api/delete", {"key": "app"}) == ["TypeError"]
         assert page.evaluate(WATCH, watch) == "refused"
     assert node.http.get_key("app").ok()["value"] == "second"
+
+
+def test_a_foreign_page_cannot_renew_a_lease(shared_cluster: Cluster) -> None:
+    """Browsers post an empty form without asking the node first."""
+    http = shared_cluster[0].http
+    lease = http.post("/api/leases", {"ttl_ms": 60_000}).ok()["lease"]
+    unknown = {"origin": "http://other.example"}
+    for headers, status in [
+        (unknown, 403),
+        ({**unknown, "sec-fetch-site": "same-site", "content-type": "text/plain"}, 403),
+        ({"origin": "null"}, 403),
+        ({}, 200),
+        ({"origin": f"http://localhost:{ALLOWED}"}, 200),
+        # Pages behind a proxy.
+        ({**unknown, "sec-fetch-site": "same-origin"}, 200),
+        ({**unknown, "content-type": "application/json"}, 200),
+    ]:
+        assert http.request("POST", f"/api/leases/{lease}/keep", None, headers).status == status, headers

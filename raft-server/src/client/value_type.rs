@@ -85,7 +85,7 @@ impl Input {
     }
 
     /// Converts the input to the `explicit` type, or else by the rule above. Data from stdin that is not
-    /// text is bytes. `what` names the input in errors.
+    /// text is bytes, and data that may be UTF-16 needs a type. `what` names the input in errors.
     pub(super) fn parse(
         self,
         what: &str,
@@ -97,7 +97,12 @@ impl Input {
         }
         let value_type = explicit.or(current.map(ValueType::of)).unwrap_or(ValueType::String);
         let marked = text::marked(&self.data).filter(|_| self.is_stdin);
-        let text = marked.or_else(|| str::from_utf8(&self.data).ok().map(Cow::Borrowed));
+        let utf8 = str::from_utf8(&self.data).ok();
+        if marked.is_some() && utf8.is_none() && explicit.is_none() && value_type != ValueType::Bytes {
+            let advice = "give --string for text, or --bytes for binary data";
+            return Err(Failure::usage(format!("{what} begins like UTF-16, but may be binary: {advice}")));
+        }
+        let text = marked.or(utf8.map(Cow::Borrowed));
         let string = |text: &str| Value::Json(string_to_json(text).into());
         match (value_type, text.as_deref()) {
             (ValueType::Bytes, _) => Ok(Value::Bytes(self.data.into())),
@@ -122,10 +127,21 @@ mod tests {
     }
 
     #[test]
+    fn only_input_that_may_be_utf16_needs_a_flag() {
+        for current in [None, Some(Value::Json("\"old\"".into()))] {
+            for data in [b"\xff\xfe\x8c\x8d", b"\xfe\xff\x8c\x8d"] {
+                let input = Input { data: data.into(), is_stdin: true };
+                assert!(input.parse("it", None, current.as_ref()).is_err());
+            }
+            assert_eq!(piped(b"\xef\xbb\xbfa", None, current.as_ref()), Value::Json("\"a\"".into()));
+        }
+    }
+
+    #[test]
     fn only_text_loses_a_byte_order_mark() {
         for data in [&b"\xef\xbb\xbf[1]"[..], b"\xff\xfe[\x001\0]\0", b"[1]"] {
             assert_eq!(piped(data, Some(ValueType::Json), None), Value::Json("[1]".into()));
-            assert_eq!(piped(data, None, None), Value::Json("\"[1]\"".into()));
+            assert_eq!(piped(data, Some(ValueType::String), None), Value::Json("\"[1]\"".into()));
             assert_eq!(piped(data, None, Some(&Value::Bytes("old".into()))), Value::Bytes(data.into()));
         }
         for data in [&b"\xff\xfb\x90"[..], b"\xff\xfe\0\0\x01\0"] {

@@ -247,8 +247,8 @@ fn commands_and_values_are_read_in_the_encoding_that_they_are_in() {
         let output = solo.client_with_stdin(&[], &commands);
         assert_eq!(output.status.code(), Some(0), "{output:?}");
         assert!(stdout(&output).ends_with("\ngrün 🦀\n"), "{output:?}");
-        for (more, want) in [(&[][..], json!("{\"a\": 1}")), (&["--json"], json!({ "a": 1 }))] {
-            let arguments = [&["set", "value", "-"], more].concat();
+        for (more, want) in [("--string", json!("{\"a\": 1}")), ("--json", json!({ "a": 1 }))] {
+            let arguments = ["set", "value", "-", more];
             assert!(solo.client_with_stdin(&arguments, &encode("{\"a\": 1}")).status.success());
             assert_eq!(solo.json(&["get", "value"])["value"], want);
         }

@@ -235,6 +235,9 @@ impl RequestContext<'_> {
         if self.route.is(RouteFlag::Listing) {
             return Box::pin(self.run_listing_handler(handler)).await;
         }
+        if self.route.takes.is_empty() && self.parts.method == Method::POST {
+            self.api.origins.check_empty_post(self.headers())?;
+        }
         let query = self.query()?;
         let session = self.session()?;
         let (body, _reservation) = match self.route.takes[..] {

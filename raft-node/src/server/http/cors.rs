@@ -4,7 +4,7 @@
 //! user to reach it. Three rules prevent this, but allow the cluster's own dashboards:
 //!
 //! - Requests that change something need a media type that browsers do not send to another origin without
-//!   asking first. etcd's gateway takes any, and looks at the origin instead.
+//!   asking first. etcd's gateway and a lease's renewal take any, and look at the origin instead.
 //! - Only pages from a member may send such requests, and only to the endpoints that the dashboard needs
 //!   ([`OriginPolicy::preflight`], [`OriginPolicy::add_cors_headers`]). A dashboard uses other nodes when its
 //!   own is down. The origins in the setting `allow_origin` may use the endpoints for clients.
@@ -25,6 +25,7 @@ use hyper::http::request::Parts;
 use hyper::{Method, StatusCode};
 use tokio::sync::watch::Receiver;
 
+use super::input::{self, MediaType};
 use super::problem::{Code, Problem};
 use super::response::{Body, Response};
 use crate::node::Members;
@@ -146,13 +147,25 @@ impl OriginPolicy {
     ///
     /// # Errors
     /// 403.
-    #[cfg(feature = "etcd")]
     pub(crate) fn check_origin(&self, headers: &HeaderMap) -> Result<(), Problem> {
         if headers.contains_key(ORIGIN) && self.permitted(CorsAccess::Both, headers).is_none() {
             let detail = "pages of this origin may not use the node: name it with --allow-origin";
             return Err(Problem::new(Code::Forbidden, detail));
         }
         Ok(())
+    }
+
+    /// As [`OriginPolicy::check_origin`], for a POST without a body, which needs no media type. It also
+    /// admits a page that shares its origin with the node behind a proxy, which the node does not know: the
+    /// browser says so, or has sent JSON's media type.
+    ///
+    /// # Errors
+    /// 403.
+    pub(crate) fn check_empty_post(&self, headers: &HeaderMap) -> Result<(), Problem> {
+        let is_same_origin = || headers.get("sec-fetch-site").is_some_and(|site| site == "same-origin");
+        let is_json = || input::media(headers, [MediaType::Json.name()].into_iter()).is_ok();
+        self.check_origin(headers)
+            .or_else(|refusal| if is_same_origin() || is_json() { Ok(()) } else { Err(refusal) })
     }
 
     fn is_members(&self, origin: &str) -> bool {
