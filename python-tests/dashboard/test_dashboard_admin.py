@@ -209,6 +209,7 @@ def test_adding_a_voter_to_a_single_node_names_the_restart(
     dashboard.find("#manage").click()
     address = f"127.0.0.1:{free_ports(1)[0]}"
     choose(dashboard, "Add", name="new", address=address)
-    dashboard.wait_text("#manage-preview", f"restart it with --join {address}", whole=False)
+    eventually(lambda: f"restart it with --join {address}" in dashboard.text("#manage-preview"), "it warns")
     confirm(dashboard)
-    dashboard.wait_text("#manage-outcome:visible", f"restart node_0 with --join {address}", whole=False)
+    restart = f"restart node_0 with --join {address}"
+    eventually(lambda: restart in dashboard.text("#manage-outcome"), "it names the restart")

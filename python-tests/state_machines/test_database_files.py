@@ -240,15 +240,18 @@ def test_a_member_gets_the_database_in_a_snapshot(tmp_path: Path, monkeypatch: p
     monkeypatch.setenv("TMPDIR", str(temporary))
     first, second, third = Blobs(), Blobs(), Blobs()
     ports = free_ports(2)
-    with solo(data_dir=tmp_path / "first", state_machine=first) as node:
+    with solo(data_dir=tmp_path / "first", state_machine=first) as node, ThreadPoolExecutor() as pool:
         first.add(1, 3 << 20)
         node.snapshot()
+        address = f"127.0.0.1:{ports[0]}"
+        replacement = pool.submit(node.add_member, "second", address, replaces="solo", timeout=TIMEOUT)
+        eventually(lambda: len(node.members()["members"]) == 2, "the replacement has begun")
         joining: dict[str, Any] = {"join": [node.address], "request_timeout": TIMEOUT}
         with RaftNode("second", ports[0], ephemeral=True, state_machine=second, **joining) as member:
             second.add(2)
             assert latest(second).seeds() == [1, 2]
             assert len(list(temporary.iterdir())) == 1
-            node.add_member("second", member.address, replaces="solo")
+            replacement.result()
             member.snapshot()
             joining["join"] = [member.address]
             with RaftNode("third", ports[1], data_dir=tmp_path / "third", state_machine=third, **joining):

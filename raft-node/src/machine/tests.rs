@@ -594,6 +594,7 @@ fn a_test_needs_no_port_and_no_directory() {
     let held = first.node().promote_member("b", patient()).unwrap_err();
     assert_eq!(held.code, FailureCode::Conflict);
     assert!(held.message.contains("restart a with") && held.message.contains(&address), "{held}");
+    first.node().remove_member("b", false, patient()).unwrap();
     let replaces = Some("a".to_owned());
     let successor = NewMember { node_id: "b".to_owned(), address, replaces, ..Default::default() };
     first.node().add_member(&successor, patient()).unwrap();
