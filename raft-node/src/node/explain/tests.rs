@@ -302,16 +302,12 @@ fn a_new_node_says_once_which_peers_to_start() {
 }
 
 #[test]
-fn a_new_node_names_a_second_condition_only_if_it_differs() {
-    for (size, condition) in [
-        (2, "once all 2 members have connected. From then on"),
-        (3, "once all 3 members have connected. From then on"),
-        (4, "once 3 of its 4 members have connected, and supports TTLs"),
-        (5, "once 4 of its 5 members have connected, and supports TTLs"),
-    ] {
+fn a_new_node_says_that_its_cluster_needs_all_members() {
+    for size in 2..=5 {
+        let condition = format!("once all {size} members have connected. From then on");
         let replica = receiving(&["a", "b", "c", "d", "e"][..size], []);
         let advice = lost_data::standing(&Config::new(id("a"), 1), &replica).unwrap().advice;
-        assert!(advice.contains(condition), "{advice}");
+        assert!(advice.contains(&condition), "{advice}");
     }
 }
 
