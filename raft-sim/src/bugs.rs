@@ -66,6 +66,10 @@ pub fn forced_for(bug: Bug) -> &'static [Fault] {
         ],
         Bug::RemovedHeard => &[Fault::RemoveMember, Fault::RemoveCutOff],
         Bug::UncommittedConfigurationWins | Bug::RemovalInferred => &[Fault::ReplaceMember],
+        Bug::AbandonedWriteResumed | Bug::AbandonedWriteReclaimed => {
+            &[Fault::Abandons, Fault::CutLeader, Fault::PauseLeader]
+        }
+        Bug::DelayedResponseDropped => &[Fault::SlowDisk],
         Bug::RefusedRenewalsEndLease => &[Fault::FullDisk],
         _ => &[],
     }

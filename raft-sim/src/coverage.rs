@@ -18,6 +18,10 @@ pub struct Coverage {
     pub overwritten_cores: u64,
     /// Those of them in which the paper's rules allowed no election.
     pub excused_cores: u64,
+    /// Writes that a server did not send again, because their callers had gone.
+    pub dropped_writes: u64,
+    /// Responses to a leader's own clients that waited for its disk.
+    pub delayed_responses: u64,
 }
 
 impl Coverage {
@@ -29,6 +33,8 @@ impl Coverage {
         self.cores += other.cores;
         self.overwritten_cores += other.overwritten_cores;
         self.excused_cores += other.excused_cores;
+        self.dropped_writes += other.dropped_writes;
+        self.delayed_responses += other.delayed_responses;
     }
 }
 
@@ -38,6 +44,11 @@ impl fmt::Display for Coverage {
             f,
             "{} runs with long absences, {} with long faults, {} with an overwritten configuration",
             self.absence_runs, self.long_fault_runs, self.overwritten_runs
+        )?;
+        writeln!(
+            f,
+            "{} abandoned writes dropped, {} responses delayed",
+            self.dropped_writes, self.delayed_responses
         )?;
         write!(
             f,

@@ -119,6 +119,7 @@ faults! {
     SlowObject = "object.slow", one in 4, "an object of a process takes up to 200 ms for each batch";
     HungObject = "object.hung", one in 30, "an object of a process fails, or hangs for up to 3 s";
     HungEverywhere = "object.hung-everywhere", one in 90, "an object fails or hangs in all processes";
+    Abandons = "client.abandons", one in 6, "a client closes its connection while its write waits";
 }
 
 impl Fault {

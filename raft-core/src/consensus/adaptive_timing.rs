@@ -80,6 +80,12 @@ pub enum Observation {
     /// A peer's cluster was recovered from another one. Its `Handshake` follows.
     #[doc(hidden)]
     Recovered { peer: NodeId, disk: Incarnation, from: ClusterId },
+    /// The caller of a command has given up. The request ends as at its deadline, and is not sent again.
+    /// `Replica::writes_to_resume` tells which commands to check.
+    CallerGone {
+        /// The number in the command's token.
+        token: u64,
+    },
 }
 
 /// Recent round trips, syncs and stalls.
@@ -220,6 +226,7 @@ impl Consensus {
             }
             Observation::RoundTrip { .. }
             | Observation::CorruptSnapshot { .. }
+            | Observation::CallerGone { .. }
             | Observation::DiskFault { .. } => {}
             Observation::Receiving { peer } => self.count_as_contact(&peer),
             Observation::Handshake { peer, address, report } => {

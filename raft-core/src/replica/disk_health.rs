@@ -47,7 +47,7 @@ impl Replica {
 
     /// How long a disk may take for a batch: the maximum election timeout, which is also how long the others
     /// wait for an unresponsive leader.
-    fn disk_timeout(&self) -> Duration {
+    pub(super) fn disk_timeout(&self) -> Duration {
         self.consensus.timing.election_timeout_max
     }
 

@@ -101,6 +101,10 @@ impl PendingRequests {
         self.get(token).is_some()
     }
 
+    pub(super) fn deadline_of(&self, token: Token) -> Option<Time> {
+        self.get(token).map(|open| open.deadline)
+    }
+
     /// Whether an earlier attempt of this request may still take effect.
     pub(super) fn is_uncertain(&self, token: Token) -> bool {
         self.get(token).is_some_and(|open| open.kind == RequestKind::Uncertain)
@@ -192,12 +196,7 @@ impl Replica {
         while let Some((deadline, token)) = self.clients.next_due()
             && deadline <= self.now
         {
-            let refused = match self.clients.get(token).map(|open| open.kind) {
-                Some(RequestKind::Routed | RequestKind::Uncertain) => Refused::Unknown,
-                Some(RequestKind::Read) if self.consensus.leader().is_some() => Refused::ReadTimeout,
-                _ => Refused::NoLeader,
-            };
-            self.respond(token, Reply::Refused(refused));
+            self.expire(token);
         }
         if has_expired {
             // Without a leader, nothing else removes the expired requests from these queues.
@@ -205,6 +204,16 @@ impl Replica {
             self.reads.evict_results(&self.clients);
             self.administration.evict_results(&self.clients);
         }
+    }
+
+    /// Ends a request as at its deadline. It is not sent again.
+    pub(super) fn expire(&mut self, token: Token) {
+        let refused = match self.clients.get(token).map(|open| open.kind) {
+            Some(RequestKind::Routed | RequestKind::Uncertain) => Refused::Unknown,
+            Some(RequestKind::Read) if self.consensus.leader().is_some() => Refused::ReadTimeout,
+            _ => Refused::NoLeader,
+        };
+        self.respond(token, Reply::Refused(refused));
     }
 
     /// Refuses all open requests. A command that is in the log or with the leader may still take effect, and

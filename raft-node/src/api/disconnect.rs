@@ -1,21 +1,49 @@
-//! Tells a request whether its HTTP/1 client may have disconnected.
+//! Tells the event loop whether the client of a request is still there.
 //!
-//! The server cannot cancel such a request, because the client may only have closed its sending side.
+//! The server does not drop such a request. A client may only have closed its sending side, and a cancelled
+//! HTTP/2 request must count for its connection's limits until the node has handled it.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+
+use super::error::RequestError;
 
 tokio::task_local! {
     static CURRENT: DisconnectFlag;
 }
 
-/// Whether the client of one connection may have disconnected. Clones share the value.
+/// Belongs to a connection, or in HTTP/2 to a request. Clones share the value.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct DisconnectFlag(Arc<AtomicBool>);
+pub(crate) struct DisconnectFlag(Arc<Flags>);
+
+#[derive(Debug, Default)]
+struct Flags {
+    may_have_disconnected: AtomicBool,
+    has_cancelled: AtomicBool,
+}
 
 impl DisconnectFlag {
+    /// Returns the flag of the current request. An embedded node's calls have none.
+    pub(crate) fn current() -> Option<DisconnectFlag> {
+        CURRENT.try_with(DisconnectFlag::clone).ok()
+    }
+
     pub(crate) fn set(&self, may_have_disconnected: bool) {
-        self.0.store(may_have_disconnected, Ordering::Relaxed);
+        self.0.may_have_disconnected.store(may_have_disconnected, Ordering::Relaxed);
+    }
+
+    /// Records that the client has certainly given up.
+    pub(crate) fn cancel(&self) {
+        self.set(true);
+        self.0.has_cancelled.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn may_have_disconnected(&self) -> bool {
+        self.0.may_have_disconnected.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn has_cancelled(&self) -> bool {
+        self.0.has_cancelled.load(Ordering::Relaxed)
     }
 
     /// Makes this the flag of all requests that `serving` handles.
@@ -24,7 +52,26 @@ impl DisconnectFlag {
     }
 }
 
-/// Returns the flag of the current request. It is false for other protocols, which cancel their requests.
-pub(crate) fn client_may_have_disconnected() -> bool {
-    CURRENT.try_with(|flag| flag.0.load(Ordering::Relaxed)).unwrap_or(false)
+/// Sets a flag when it is dropped, for work that outlives its request.
+pub(crate) struct DisconnectOnDrop(pub(crate) DisconnectFlag);
+
+impl Drop for DisconnectOnDrop {
+    fn drop(&mut self) {
+        self.0.set(true);
+    }
+}
+
+/// Fails if the client of the current request may have gone. Call it after a write has waited for the cluster
+/// outside the replica.
+pub(crate) fn check_client() -> Result<(), RequestError> {
+    let may_be_gone = CURRENT.try_with(DisconnectFlag::may_have_disconnected).unwrap_or(false);
+    if may_be_gone { Err(client_gone()) } else { Ok(()) }
+}
+
+/// The error for a request that was not sent. Only a client that has closed just its sending side, or has
+/// pipelined requests over TLS, receives it.
+pub(crate) fn client_gone() -> RequestError {
+    let reason = "the client seemed to close its connection while the request was waiting. Retry it, and \
+                  neither close the connection nor send on it before the response";
+    RequestError::NoLeader { reason: reason.into() }
 }

@@ -15,6 +15,7 @@ use crate::machine::{Bytes, Committed};
 use crate::node::{Consistency, Value};
 use crate::{App, Config, FailureCode, Replicated, testing};
 
+mod abandoned_writes;
 mod elections;
 mod large_state;
 mod local_reads;

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use raft_client::client::session::{NoRandomNumbers, SequenceGuard, Sessions};
 
 use super::{ClientId, Node, RequestError, Sequence, SessionStep, WriteOptions, within};
+use crate::api::disconnect::check_client;
 
 /// How often a write retries with a new session because the cluster did not know the old one.
 const MAX_SESSION_ATTEMPTS: usize = 3;
@@ -47,6 +48,7 @@ impl NumberedWrite<'_> {
                 Err(RequestError::SessionExpired) => self.sessions.forget(&ticket),
                 done => return Ok(done?),
             }
+            check_client()?;
         }
         Err(RequestError::SessionExpired.into())
     }
@@ -55,7 +57,10 @@ impl NumberedWrite<'_> {
     async fn await_session(&self) -> Result<SequenceGuard, NumberedWriteError> {
         let open = |name| open_session(self.node.clone(), name, self.remaining());
         let ticket = self.sessions.begin(self.node.background(), open);
-        within(self.remaining() + self.grace, ticket).await.ok_or(NumberedWriteError::NotSent)?
+        let ticket =
+            within(self.remaining() + self.grace, ticket).await.ok_or(NumberedWriteError::NotSent)?;
+        check_client()?;
+        ticket
     }
 
     fn remaining(&self) -> Duration {

@@ -12,6 +12,7 @@ use raft_core::types::{Level, NodeId};
 use super::timeouts::{self, within};
 use super::{Explanation, Leadership, Node, ReadOptions, WriteOptions, explain, session_result};
 use crate::api::Applied;
+use crate::api::disconnect::check_client;
 use crate::api::error::RequestError;
 use crate::machine::{RunningObject, RunningObjects, failure};
 use crate::node::transport::RemotePeer;
@@ -67,6 +68,7 @@ impl Node {
         if object.records_outcomes && !self.objects().has_store() {
             let budget = self.budget(options.timeout);
             Box::pin(within(LEVEL_TIMEOUT.min(budget.left() / 2), self.objects().store_opens())).await;
+            check_client()?;
             options.timeout = Some(budget.left());
         }
         let command = object.address.command(&command);
@@ -99,6 +101,7 @@ impl Node {
         let term = self.leader().term;
         let has_successor = |now: Leadership| now.term > term && now.leader_id.is_some() && !now.is_leader;
         until(|| object.disk_full().is_some() && has_successor(self.leader())).await;
+        check_client()?;
         self.commit(command.clone(), options).await
     }
 
@@ -120,6 +123,7 @@ impl Node {
         };
         let waited = self.wait_for_part(named_or_removed, has_it, "lacks it", budget).await?;
         check_not_removed(object)?;
+        check_client()?;
         waited.map_err(|obstacle| not_in_use(object, &obstacle))?;
         let version = object.current();
         if since > version {
@@ -139,6 +143,7 @@ impl Node {
         let opens = self.objects().store_opens();
         let waited = self.wait_for_part(opens, has_it, "runs an older one", budget).await?;
         waited.map_err(|obstacle| self.no_store(&obstacle))?;
+        check_client()?;
         Ok(WriteOptions { timeout: Some(budget.left()), ..options.clone() })
     }
 

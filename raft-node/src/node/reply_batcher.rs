@@ -19,6 +19,7 @@ use raft_fork::sync::Mutex;
 use tokio::sync::oneshot;
 
 use super::RequestError;
+use crate::api::disconnect::DisconnectFlag;
 
 /// How long a batch may stay undelivered. Its caller may not be polled, although the other callers wait.
 const MAX_DELIVERY_DELAY: Duration = Duration::from_millis(5);
@@ -56,16 +57,32 @@ impl NodeReply {
 pub(crate) struct ReplySender {
     sender: oneshot::Sender<NodeReply>,
     thread: u64,
+    disconnect: Option<DisconnectFlag>,
 }
 
 impl From<oneshot::Sender<NodeReply>> for ReplySender {
     /// For a caller on this thread.
     fn from(sender: oneshot::Sender<NodeReply>) -> ReplySender {
-        ReplySender { sender, thread: this_thread() }
+        ReplySender { sender, thread: this_thread(), disconnect: None }
     }
 }
 
 impl ReplySender {
+    /// For the caller of a write, on this thread.
+    pub(super) fn of_writer(sender: oneshot::Sender<NodeReply>) -> ReplySender {
+        ReplySender { disconnect: DisconnectFlag::current(), ..sender.into() }
+    }
+
+    /// Whether the caller has certainly given up.
+    pub(super) fn is_cancelled(&self) -> bool {
+        self.sender.is_closed() || self.disconnect.as_ref().is_some_and(DisconnectFlag::has_cancelled)
+    }
+
+    /// Also true if the client has only closed its sending side, which looks the same.
+    pub(super) fn may_be_gone(&self) -> bool {
+        self.sender.is_closed() || self.disconnect.as_ref().is_some_and(DisconnectFlag::may_have_disconnected)
+    }
+
     /// Sends the reply without batching.
     pub(super) fn send(self, answer: NodeReply) {
         // Ignore the error: the client has gone.

@@ -12,6 +12,7 @@ use raft_core::replica::{Outcome, Refused, Reply};
 use raft_core::types::{Level, NodeId, Time};
 use tokio::sync::{mpsc, oneshot};
 
+use super::reply_batcher::ReplySender;
 use super::{Input, Node, NodeReply, ReadOptions, RequestError, WriteOptions, driver, unexpected_response};
 
 /// Receives the replica's response.
@@ -36,7 +37,7 @@ impl Node {
         self.check_can_forward()?;
         let command = Command { session: options.session.clone().map(Box::new), data };
         let deadline = self.deadline(options.timeout);
-        self.send(|to| Input::Propose { command, deadline, respond: to.into() })
+        self.send(|to| Input::Propose { command, deadline, respond: ReplySender::of_writer(to) })
     }
 
     /// Waits until a command is committed and applied.

@@ -19,7 +19,6 @@ use tokio::sync::{mpsc, watch};
 
 use super::driver::{self, Driver};
 use super::listeners::{Listeners, choose_port};
-use super::overload_retries::HeavyWrites;
 use super::snapshots::SnapshotState;
 use super::{INBOX_CAPACITY, Lifecycle, LoopLatency, Node, Shared, join, listen_address, members, storage};
 use crate::api::error::StartError;
@@ -179,7 +178,6 @@ fn start_here(
         ended,
         thread: Mutex::new(None),
         recording_store,
-        heavy_writes: HeavyWrites::default(),
         snapshots: SnapshotState { in_memory, progress: watch::Sender::new(replica.snapshots()) },
         loop_latency: LoopLatency::new(),
         metrics,
@@ -191,7 +189,7 @@ fn start_here(
         cluster_id: Default::default(),
         saved: watch::Sender::new(false),
     };
-    let node = Node { shared: Arc::new(shared), caller: Caller::Member, is_for_remote_caller: false };
+    let node = Node { shared: Arc::new(shared), caller: Caller::Member };
     let parts =
         ThreadState { node: node.clone(), replica, recorder, disk, completions, inbox, listeners, lifecycle };
     *node.shared.thread.lock() = Some(spawn(runtimes, parts, tasks, end)?);

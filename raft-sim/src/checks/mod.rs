@@ -30,11 +30,13 @@
 //! A failed check panics. The message begins with the name of the property and a colon. "Assertion" means
 //! that one of the replica's own assertions failed.
 //!
-//! Other modules check the following, the first eight during a run and the others at its end:
+//! Other modules check the following, the first ten during a run and the others at its end:
 //!
 //! | property | it fails when |
 //! | --- | --- |
 //! | Answers | a request gets a second response, or one from another process; or a task's result is untrue |
+//! | Abandoned Write | a server forwards or appends a write after it knew that the caller had gone |
+//! | Delayed Response | a leader drops a delayed response, or keeps it beyond an election timeout |
 //! | Disk Rollback | a server was told that its disk was rolled back, and participates as before |
 //! | Level | a leader raises the cluster version before every member has reported support for it |
 //! | Replay | a recording, replayed from a checkpoint, ends in another state than its process |

@@ -55,6 +55,16 @@ enum ClientRequest {
     Query(Consistency, Bytes),
 }
 
+impl ClientRequest {
+    /// Copies a command, so that a check can tell it from that of another attempt.
+    fn with_own_buffer(mut self) -> ClientRequest {
+        if let ClientRequest::Propose(command) = &mut self {
+            command.data = Bytes::copy_from_slice(&command.data);
+        }
+        self
+    }
+}
+
 /// One attempt at an operation, through one server. Its number is also the token of the request.
 #[derive(Clone, Debug)]
 struct Attempt {
@@ -288,6 +298,7 @@ impl World {
 
     fn send_to(&mut self, at: usize, client: usize, operation: usize, question: ClientRequest) {
         self.history.attempted(operation);
+        let question = question.with_own_buffer();
         self.clients.attempts.push(Attempt {
             client,
             operation,
@@ -332,7 +343,28 @@ impl World {
             ClientRequest::Propose(command) => Event::Propose { token, deadline, command },
             ClientRequest::Query(consistency, query) => Event::Query { token, deadline, consistency, query },
         };
+        if matches!(event, Event::Propose { .. }) && self.faults.strikes(Fault::Abandons) {
+            let dice = self.faults.dice(Fault::Abandons);
+            let longest = [1000, 30_000, 300_000][dice.index(3)];
+            let after = Duration::from_micros(dice.between(1, longest));
+            self.queue.put(self.now + after, SimEvent::Abandon { attempt: number });
+        }
         self.enqueue_event(attempt.at, event);
+    }
+
+    /// Lets a client close its connection. If it closes only the sending side, it still gets the response.
+    pub(super) fn abandon(&mut self, number: u64) {
+        let Attempt { client, operation, question, at, is_over, .. } =
+            self.clients.attempts[index(number)].clone();
+        let ClientRequest::Propose(command) = question else { return };
+        if is_over {
+            return;
+        }
+        self.log_story(|| format!("client {client} abandons request {number} of operation {operation}"));
+        self.note_abandoned(at, Token(number), command.data);
+        if self.faults.dice(Fault::Abandons).one_in(2) {
+            self.hear(number, ClientResponse::Lost);
+        }
     }
 
     /// Sends a server's response to its client.

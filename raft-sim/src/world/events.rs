@@ -42,6 +42,8 @@ pub(crate) enum SimEvent {
     Ask { client: usize },
     /// A client's request arrives at a server.
     Request { attempt: u64 },
+    /// A client gives up on a write, and its server notices that.
+    Abandon { attempt: u64 },
     /// A client retries a failed request.
     Repeat { attempt: u64 },
     /// A client receives a response, or learns that none will come.

@@ -8,6 +8,7 @@ use raft_core::entry::Entry;
 use raft_core::replica::{Event, Replica, Token};
 use raft_core::types::{Incarnation, Level, LogIndex, NodeId, Time};
 
+use super::callers::Callers;
 use super::clock::Clock;
 use super::dialing::Dialers;
 use super::flight_recorder::Recording;
@@ -75,6 +76,7 @@ pub(crate) struct Node {
     pub(crate) syncing_since: Option<Time>,
     /// The requests that the process has received and has not responded to.
     pub(crate) pending_requests: BTreeSet<Token>,
+    pub(crate) callers: Callers,
     /// The background operation in progress.
     pub(crate) background_io: Option<BackgroundOp>,
     /// The highest cluster version that the installed release understands.
@@ -162,6 +164,7 @@ impl Node {
             is_divergence_detected: false,
             syncing_since: None,
             pending_requests: BTreeSet::new(),
+            callers: Callers::default(),
             background_io: None,
             release: Level::FIRST,
             cluster_level: Level::FIRST,

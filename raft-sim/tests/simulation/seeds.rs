@@ -101,6 +101,19 @@ fn seeds_reach_overwritten_configurations() {
     assert!(coverage.excused_cores * 20 < coverage.cores, "{coverage}");
 }
 
+/// The checks of each run require that no such write is sent, and that each such response is.
+#[test]
+#[cfg_attr(debug_assertions, ignore = "takes minutes unless optimised: --profile proof")]
+fn seeds_drop_abandoned_writes_and_delay_responses() {
+    let mut coverage = Coverage::default();
+    let forced = [Fault::Abandons, Fault::SlowDisk];
+    for seed in 0..100 {
+        let result = run_with_coverage(seed, &Options::default(), &forced, &mut coverage);
+        assert_eq!(result.failure, None, "{seed}");
+    }
+    assert!(coverage.dropped_writes >= 50 && coverage.delayed_responses >= 10, "{coverage}");
+}
+
 #[test]
 #[cfg_attr(debug_assertions, ignore = "takes minutes unless optimised: --profile proof")]
 fn excluded_faults_are_not_injected() {

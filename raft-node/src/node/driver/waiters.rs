@@ -37,6 +37,14 @@ impl Waiters {
         self.all.remove(&token.0)
     }
 
+    /// Whether the caller of this write may have given up.
+    pub(super) fn writer_may_be_gone(&self, token: Token) -> bool {
+        match self.all.get(&token.0) {
+            Some(Waiter::Writer(respond, _) | Waiter::Proposer(respond, _)) => respond.may_be_gone(),
+            _ => false,
+        }
+    }
+
     /// Whether a caller was answered since the last call.
     pub(super) fn take_has_answered(&mut self) -> bool {
         std::mem::take(&mut self.has_answered)

@@ -16,6 +16,7 @@ use tokio::time::timeout;
 
 use super::codec::Format;
 use super::service::Service;
+use crate::api::disconnect::{DisconnectFlag, check_client};
 use crate::api::error::RequestError;
 use crate::client::session::NoRandomNumbers;
 use crate::network::tls;
@@ -108,6 +109,9 @@ pub(super) struct Call {
     pub(super) metadata: Metadata,
     /// For a call that outlives its request: the sender is dropped when the caller has gone.
     pub(super) caller: Option<watch::Receiver<()>>,
+    /// For such a call: keeps its first write from being sent again once the caller has gone. Later writes
+    /// undo the first, so they are still sent.
+    pub(super) disconnect: Option<DisconnectFlag>,
     /// Whether one of the call's writes was applied.
     has_written: AtomicBool,
     /// The memory for the keys that the call has listed. `None` if it is a stream or outlives its request.
@@ -131,12 +135,13 @@ impl Call {
     ) -> Result<Call, Error> {
         if metadata.needs_leader && service.node.leader().leader_id.is_none() {
             Box::pin(wait_for_leader(&service.node, ELECTION_WAIT)).await?;
+            check_client()?;
         }
         let node = service.node.admit(metadata.credentials(), need).await?;
         service.learn_cluster().await;
         let has_written = AtomicBool::new(false);
         let listed = Some(Mutex::default());
-        Ok(Call { service, node, format, metadata, caller: None, has_written, listed })
+        Ok(Call { service, node, format, metadata, caller: None, disconnect: None, has_written, listed })
     }
 
     /// Returns a call with the same rights and no deadline.
@@ -147,6 +152,7 @@ impl Call {
             format: self.format,
             metadata: Metadata { timeout: None, ..self.metadata.clone() },
             caller: None,
+            disconnect: None,
             has_written: AtomicBool::new(false),
             listed: None,
         }
@@ -202,19 +208,15 @@ impl Call {
         }
     }
 
-    /// Sends a write.
-    ///
-    /// etcd's clients cannot number their writes, so a follower does that for them. It can then send a write
-    /// to the next leader if the first one dies, and the cluster applies it once. A leader needs no numbers:
-    /// its log tells it what became of a write.
+    /// Sends a write, and converts its error.
     async fn write<T, F>(&self, attempt: impl Fn(WriteOptions) -> F) -> Result<T, Error>
     where
         F: Future<Output = Result<T, RequestError>>,
     {
         let Leadership { is_leader, term, .. } = self.node.leader();
-        let done = match is_leader {
-            true => attempt(WriteOptions { session: None, timeout: self.timeout() }).await,
-            false => Box::pin(self.write_numbered(attempt)).await,
+        let done = match self.disconnect.clone().filter(|_| !self.has_written()) {
+            Some(flag) => Box::pin(flag.scope(self.send_write(is_leader, attempt))).await,
+            None => self.send_write(is_leader, attempt).await,
         };
         let done = done.map_err(|error| match error {
             // Only the deadline has passed.
@@ -223,6 +225,23 @@ impl Call {
         })?;
         self.has_written.store(true, Ordering::Relaxed);
         Ok(done)
+    }
+
+    /// etcd's clients cannot number their writes, so a follower does that for them. It can then send a write
+    /// to the next leader if the first one dies, and the cluster applies it once. A leader needs no numbers:
+    /// its log tells it what became of a write.
+    async fn send_write<T, F>(
+        &self,
+        is_leader: bool,
+        attempt: impl Fn(WriteOptions) -> F,
+    ) -> Result<T, RequestError>
+    where
+        F: Future<Output = Result<T, RequestError>>,
+    {
+        match is_leader {
+            true => attempt(WriteOptions { session: None, timeout: self.timeout() }).await,
+            false => Box::pin(self.write_numbered(attempt)).await,
+        }
     }
 
     async fn write_numbered<T, F>(&self, attempt: impl Fn(WriteOptions) -> F) -> Result<T, RequestError>

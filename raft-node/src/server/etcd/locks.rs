@@ -6,6 +6,7 @@ use tokio::sync::watch;
 
 use super::call::Call;
 use super::codec::BidiStream;
+use crate::api::disconnect::{DisconnectFlag, DisconnectOnDrop};
 
 pub(super) async fn lock(call: &Call, request: LockRequest) -> Result<LockResponse, Error> {
     run_detached(call, |call| async move { calls::lock(&call, request).await }).await
@@ -21,8 +22,10 @@ where
     F: Future<Output = Result<T, Error>> + Send + 'static,
 {
     let (_is_here, caller) = watch::channel(());
+    let disconnect = DisconnectOnDrop(DisconnectFlag::default());
     let mut detached = call.detached();
     detached.caller = Some(caller);
+    detached.disconnect = Some(disconnect.0.clone());
     tokio::spawn(work(detached)).await.unwrap_or(Err(Error::TIMEOUT))
 }
 

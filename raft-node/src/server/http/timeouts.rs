@@ -458,8 +458,9 @@ impl Write for TrackedSocket {
             return Poll::Ready(Ok(()));
         }
         let input = self.io.inner().socket().poll_peek(cx, &mut ReadBuf::new(&mut [0]));
-        // Any input may be the end, because with TLS that is a message.
-        self.disconnect_flag.set(input.is_ready());
+        // Further input is a pipelined request. With TLS it may be the end, because that is a message.
+        let is_pipelined = matches!((&input, self.io.inner()), (Poll::Ready(Ok(1..)), Stream::Plain(_)));
+        self.disconnect_flag.set(input.is_ready() && !is_pipelined);
         Poll::Ready(match input {
             Poll::Ready(Err(reset)) => Err(reset),
             Poll::Ready(Ok(_)) if ends_with_input => Err(io::ErrorKind::UnexpectedEof.into()),

@@ -262,6 +262,12 @@ bugs! {
     /// A command is forwarded although its client was told that it had no effect, and takes effect after
     /// newer ones (etcd #13433: a delayed old write beats a newer one).
     OldWriteAfterNew,
+    /// A command that has waited for a leader is sent although its caller has gone.
+    AbandonedWriteResumed,
+    /// A command that was forwarded to an earlier leader is sent to the next although its caller has gone.
+    AbandonedWriteReclaimed,
+    /// A leader drops a delayed response, instead of sending it once its disk has caught up.
+    DelayedResponseDropped,
     /// A client whose command may take effect is told that it had none.
     UncertainToldNoEffect,
     /// A request that has timed out also gets its late result.

@@ -1,6 +1,7 @@
 //! Handles one HTTP/2 request: checks the limits, calls the handler and sends the response.
 
 use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::Arc;
 
 use h2::RecvStream;
@@ -11,6 +12,7 @@ use hyper::{Method, Request, StatusCode};
 
 use super::send::{self, Chunk};
 use super::{Http2Body, Shared};
+use crate::api::disconnect::DisconnectFlag;
 use crate::server::http::body::{IncomingBody, RequestBody, drain_http2};
 use crate::server::http::handler::{self, Handler};
 use crate::server::http::problem::Problem;
@@ -45,13 +47,22 @@ pub(super) async fn serve<H: Handler>(
             (RequestBody::Incoming(IncomingBody::Http2(Box::new(body))), None)
         }
     };
-    let response = tokio::select! {
-        biased;
-        response = handler::respond(shared.handler, &shared.caller, &connection, &mut parts, &mut body) => {
-            response
+    let response = {
+        let flag = DisconnectFlag::default();
+        let handling = handler::respond(shared.handler, &shared.caller, &connection, &mut parts, &mut body);
+        let mut handling = pin!(flag.clone().scope(handling));
+        tokio::select! {
+            biased;
+            response = &mut handling => response,
+            _ = poll_fn(|cx| respond.poll_reset(cx)) => {
+                flag.cancel();
+                // A short request keeps its permit until the node has handled it.
+                if is_short {
+                    handling.await;
+                }
+                return;
+            }
         }
-        // A short request keeps its permit until the node has handled it, even if the client cancels it.
-        _ = poll_fn(|cx| respond.poll_reset(cx)), if !is_short => return,
     };
     // The headers refer to h2's read buffer.
     drop(parts);
