@@ -39,8 +39,8 @@ pub(super) fn awaiting_growth(config: &Config, consensus: &Consensus) -> Option<
     let peer = growing_peer(config, consensus)?;
     let detail = format!("This node is new, and waits until {peer}, which has data, adds it");
     let advice = format!(
-        "Start all nodes with the same --peers, and restart {peer} with that list if it has another. If {peer} \
-         has had other members before, restart this node with --join {} instead of --peers.",
+        "Start all nodes with the same --peers, and restart {peer} with that list if it has another. If \
+         {peer} has had other members before, restart this node with --join {} instead of --peers.",
         address_of(config, consensus, peer)
     );
     Some(Reason::about(&config.node_id, "awaiting_peers", detail, advice))
