@@ -12,7 +12,7 @@ from raft_harness.cli import CommandResult, raft_server
 from raft_harness.cluster import if_reachable
 from raft_harness.ports import free_ports
 from raft_harness.tls import TlsCluster
-from raft_py import RaftNode
+from raft_py import NoLeaderError, RaftClient, RaftNode
 from raft_py.batteries import ReplCounter
 
 # Longer than a node on loopback needs to elect itself.
@@ -133,6 +133,24 @@ def test_a_trial_directory_does_not_replace_the_real_data(make_cluster: MakeClus
     trial.kill()
     trial.wipe()
     assert_all_vote(cluster, "real")
+
+
+@pytest.mark.full
+def test_workers_do_not_fail_over_to_a_peer_in_another_cluster(make_cluster: MakeCluster) -> None:
+    real, trial = make_cluster(2)
+    write_alone(real, "real")
+    start_alone(trial).set_eventually("k", "trial")
+    peers = {host.node_id: host.address for host in (real, trial)}
+    settings = {"peers": peers, "data_dir": real.data, "request_timeout": TIMEOUT}
+    with RaftNode(real.node_id, real.port, workers=True, **settings) as node:
+        reason(real, "separate_cluster", "different clusters")
+        with pytest.raises(NoLeaderError, match="separate clusters"):
+            node.set("k", "lost")
+        with pytest.raises(NoLeaderError, match="separate clusters"):
+            node.get("k")
+        # Another client belongs to neither node, and a stray node must not stop it.
+        with RaftClient([real.address, trial.address], timeout=TIMEOUT) as client:
+            assert client.get("k") == "trial"
 
 
 @pytest.mark.full

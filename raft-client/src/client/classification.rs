@@ -10,7 +10,7 @@ use super::connection::{ApiResponse, Endpoint, TransportError};
 use super::error::{ClientError, EndpointFailure};
 use super::retry_state::RetryState;
 use crate::api::protocol::{
-    ErrorCause, OBJECT_HALTED, OBJECT_HEALING, PROBLEM_TYPE, SESSION_EXPIRED, STORE_FULL,
+    CONFLICTING_DATA, ErrorCause, OBJECT_HALTED, OBJECT_HEALING, PROBLEM_TYPE, SESSION_EXPIRED, STORE_FULL,
 };
 
 /// The result of one attempt.
@@ -155,6 +155,10 @@ pub(super) fn classify_response(
             let error = problem.refusal(status, endpoint);
             retry.set_rejection(Some(error.clone()));
             if is_everywhere { AttemptOutcome::Refused(error) } else { AttemptOutcome::Retry }
+        }
+        // This process belongs to its own node's cluster, and the other endpoints are not in it.
+        503 if problem.reason.as_deref() == Some(CONFLICTING_DATA) && retry.is_local(position) => {
+            AttemptOutcome::Refused(problem.refusal(status, endpoint))
         }
         429 | 502..=504 => {
             // Only these two errors leave open whether the write happened or may still happen.

@@ -12,6 +12,7 @@ use tokio::time::{Instant, sleep};
 use super::connection::Endpoint;
 use super::endpoints::Endpoints;
 use super::error::{ClientError, EndpointFailure};
+use super::local_endpoint::LocalEndpoint;
 use crate::system::background::Spawner;
 use crate::system::in_flight::InFlightGuard;
 
@@ -36,6 +37,8 @@ pub(super) struct RetryState {
     pub(super) hedge_delay: Duration,
     /// The endpoints to try: those that were known when the call began.
     pub(super) endpoints: Vec<Arc<Endpoint>>,
+    /// Whether the client has a [`LocalEndpoint`].
+    has_local: bool,
     /// The attempts whose request may be in flight.
     pub(super) in_flight: AtomicUsize,
     /// Held while a request is sent that must not be sent twice.
@@ -93,6 +96,7 @@ impl Drop for AttemptSlot<'_> {
 impl RetryState {
     pub(super) fn new(endpoints: &Endpoints, timeout: Duration) -> RetryState {
         let is_cluster_slow = endpoints.is_cluster_slow();
+        let has_local = endpoints.local.get().is_some();
         let endpoints = endpoints.all();
         let share = timeout / u32::try_from(2 * endpoints.len()).unwrap_or(u32::MAX);
         let hedge_delay = if is_cluster_slow {
@@ -105,6 +109,7 @@ impl RetryState {
             deadline: Instant::now() + timeout,
             hedge_delay,
             endpoints,
+            has_local,
             in_flight: AtomicUsize::new(0),
             send_lock: tokio::sync::Mutex::default(),
             is_stalled: AtomicBool::new(false),
@@ -123,6 +128,11 @@ impl RetryState {
                 log.endpoints[position].failure.clone_from(&known.endpoints[position].failure);
             }
         }
+    }
+
+    /// Whether this endpoint is the node on the client's own host.
+    pub(super) fn is_local(&self, position: usize) -> bool {
+        self.has_local && position == LocalEndpoint::POSITION
     }
 
     pub(super) fn left(&self) -> Duration {

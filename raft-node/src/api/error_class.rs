@@ -4,7 +4,7 @@ use raft_client::FailureCode;
 use raft_core::kv::Refusal;
 
 use super::error::RequestError;
-use super::protocol::{SESSION_EXPIRED, STORE_FULL};
+use super::protocol::{CONFLICTING_DATA, SESSION_EXPIRED, STORE_FULL};
 use super::rows::row_or_null;
 
 /// The reason for a request that some members do not understand yet.
@@ -17,6 +17,9 @@ pub(crate) const COMMAND_DIFFERS: &str = "command_differs";
 const RESULT_TOO_LARGE: &str = "result_too_large";
 /// The reason for a promotion that waits for the restart of a single node, and the code of that problem.
 pub(crate) const STARTED_AS_SINGLE: &str = "started_as_single";
+/// The end of the message of a `NoLeader` whose reason is [`CONFLICTING_DATA`].
+pub(crate) const HAS_CONFLICTING_DATA: &str =
+    "and one of its peers have the data of separate clusters: see raft-server client why";
 
 /// What a program needs to know about an error.
 pub(crate) struct ErrorClass {
@@ -31,6 +34,9 @@ pub(crate) struct ErrorClass {
 impl RequestError {
     pub(crate) fn classify(&self) -> ErrorClass {
         let (code, reason) = match self {
+            RequestError::NoLeader { reason } if reason.ends_with(HAS_CONFLICTING_DATA) => {
+                (FailureCode::NoLeader, Some(CONFLICTING_DATA))
+            }
             RequestError::NoLeader { .. } => (FailureCode::NoLeader, None),
             RequestError::Unknown | RequestError::FailedMeanwhile { .. } | RequestError::TaskUnknown => {
                 (FailureCode::OutcomeUnknown, None)

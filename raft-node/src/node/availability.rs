@@ -12,6 +12,7 @@ use raft_core::replica::Replica;
 use raft_core::types::{LogIndex, NodeId};
 
 use super::{Consistency, Node, ReadOptions, RequestError};
+use crate::api::error_class::HAS_CONFLICTING_DATA;
 
 /// How long a stale read waits for a node that is not admitted.
 const STALE_READ_TIMEOUT: Duration = Duration::from_secs(1);
@@ -31,6 +32,9 @@ pub(crate) enum Unavailable {
     /// A peer is in another cluster, which may have the real data. Stale reads still work, so that the
     /// operator can compare the two.
     SeparateCluster,
+    /// As `SeparateCluster`, but it is its cluster's only voter, and may have the real data as well. So the
+    /// processes on its host must not fail over to its peers.
+    ConflictingData,
     /// It is applying its log after a restart. Requests wait.
     Starting,
 }
@@ -54,7 +58,10 @@ impl Unavailable {
             if members.voter_count() > 0 && !members.has_majority(|id| !consensus.has_forked_from(id)) {
                 return Some(Unavailable::Forked);
             }
-            if peer_with_other_cluster(consensus).or(consensus.recovered_voter()).is_some() {
+            if peer_with_other_cluster(consensus).is_some() {
+                return Some(Unavailable::ConflictingData);
+            }
+            if consensus.recovered_voter().is_some() {
                 return Some(Unavailable::SeparateCluster);
             }
             let awaits_peers = members.voter_count() == 1 && consensus.awaited_peers().next().is_some();
@@ -78,8 +85,12 @@ impl Unavailable {
         }
     }
 
-    /// Returns the error for a refused request. Clients of all releases know that `NoLeader` had no effect,
-    /// and fail over.
+    /// Whether the node is in another cluster than one of its peers.
+    pub(super) fn is_separate(self) -> bool {
+        matches!(self, Unavailable::SeparateCluster | Unavailable::ConflictingData)
+    }
+
+    /// Returns the error for a refused request. Clients know that `NoLeader` had no effect, and fail over.
     pub(super) fn error(self, node: &Node) -> RequestError {
         let state = match self {
             Unavailable::Removed => "was removed from the cluster: ask a member",
@@ -87,6 +98,7 @@ impl Unavailable {
             Unavailable::SeparateCluster => {
                 "is in a separate cluster from its peers: see raft-server client why"
             }
+            Unavailable::ConflictingData => HAS_CONFLICTING_DATA,
             Unavailable::NotAdmitted => "has yet to receive the cluster's data: ask another member",
             Unavailable::Starting => "is applying its log after a restart: ask another member",
             Unavailable::DirectoryGone => "has lost its data directory: ask another member",
@@ -143,9 +155,12 @@ impl Node {
     /// Refuses a request for the leader if no leader will accept it from this node.
     pub(crate) fn check_can_forward(&self) -> Result<(), RequestError> {
         match self.unavailable() {
-            Some(state @ (Unavailable::Removed | Unavailable::Forked | Unavailable::SeparateCluster)) => {
-                Err(state.error(self))
-            }
+            Some(
+                state @ (Unavailable::Removed
+                | Unavailable::Forked
+                | Unavailable::SeparateCluster
+                | Unavailable::ConflictingData),
+            ) => Err(state.error(self)),
             Some(Unavailable::NotAdmitted | Unavailable::DirectoryGone | Unavailable::Starting) | None => {
                 Ok(())
             }
@@ -163,12 +178,16 @@ impl Node {
                     options.timeout.unwrap_or(self.config().request_timeout).min(STALE_READ_TIMEOUT);
                 Ok(ReadOptions { consistency: Consistency::Linearizable, timeout: Some(timeout) })
             }
-            Some(state @ Unavailable::SeparateCluster) if options.consistency != Consistency::Stale => {
+            Some(state) if state.is_separate() && options.consistency != Consistency::Stale => {
                 Err(state.error(self))
             }
-            Some(Unavailable::NotAdmitted | Unavailable::SeparateCluster | Unavailable::Starting) | None => {
-                Ok(options)
-            }
+            Some(
+                Unavailable::NotAdmitted
+                | Unavailable::SeparateCluster
+                | Unavailable::ConflictingData
+                | Unavailable::Starting,
+            )
+            | None => Ok(options),
         }
     }
 }

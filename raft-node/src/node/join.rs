@@ -95,8 +95,8 @@ fn status_client(node: &Node) -> Option<Client> {
     client(node, other_addresses(node.config()), PROBE_TIMEOUT).ok()
 }
 
-/// Lets the only voter of a cluster lead, once all nodes in `--join` have shown that they have neither a later
-/// log nor another cluster. Until then, its data directory may be old or wrong.
+/// Lets the only voter of a cluster lead, once all nodes in `--join` have shown that they have neither a
+/// later log nor another cluster. Until then, its data directory may be old or wrong.
 async fn lead_if_alone(node: Node) {
     let Some(client) = status_client(&node) else { return };
     while node.is_running() && node.status().await.leader_id.is_none() {
@@ -148,7 +148,7 @@ async fn detect_other_cluster(node: &Node, own: ClusterId) -> Option<String> {
                 return Some(format!(
                     "the data in {data} belongs to cluster {own}, which has no leader, but --join names \
                      cluster {theirs}, at {endpoint}. Check which of the two has the data that you want. \
-                     To stay in the old cluster, start without --join, and start its other members. To \
+                     To keep this data, start without --join, and start its other members. To \
                      join the cluster at {endpoint} instead, move {data} away and start again: the node \
                      gets its data from there"
                 ));

@@ -83,7 +83,7 @@ impl Node {
         {
             return Err(Unready::DataGone(format!("{}. {}", gone.detail, gone.advice)));
         }
-        if self.unavailable() == Some(Unavailable::SeparateCluster) {
+        if self.unavailable().is_some_and(Unavailable::is_separate) {
             return Err(Unready::Apart(self.explain().await.summary));
         }
         let options = ReadOptions { timeout: Some(timeout), ..ReadOptions::default() };

@@ -54,6 +54,10 @@ pub const OBJECT_HEALING: &str = "object_healing";
 #[doc(hidden)]
 pub const OBJECT_HALTED: &str = "object_halted";
 
+/// The reason of a 503 from a cluster's only voter, one of whose peers has the data of another cluster.
+#[doc(hidden)]
+pub const CONFLICTING_DATA: &str = "conflicting_data";
+
 /// The reason of a 413 for a write that would make the store too large.
 pub const STORE_FULL: &str = "store_full";
 
