@@ -4,7 +4,7 @@ import json
 import socket
 import threading
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from http.server import BaseHTTPRequestHandler
 from socketserver import ThreadingTCPServer
 
@@ -12,6 +12,7 @@ import pytest
 from raft_harness import TIMEOUT, namespaces
 from raft_harness.cli import raft_server
 from raft_harness.tls import TlsCluster
+from raft_py import RaftClient, RaftError
 
 TOKEN = "a-token-that-must-stay-secret"
 HOST = "10.77.0.254"
@@ -33,8 +34,13 @@ def network(make_cluster) -> Iterator[None]:
 
 
 @contextmanager
-def serve(status: int, problem: dict[str, str], *, closes: bool) -> Iterator[tuple[str, list]]:
-    """Yields the address of a server that always responds so, and each request's path and credentials."""
+def serve(
+    status: int, problem: dict[str, str], *, closes: bool, prefix: str = "/", port: int = 0
+) -> Iterator[tuple[str, list]]:
+    """Yields the address of a server that always responds so, and each request's path and credentials.
+
+    For a path without the prefix, it closes the connection instead.
+    """
     seen = []
 
     class Handler(BaseHTTPRequestHandler):
@@ -42,6 +48,9 @@ def serve(status: int, problem: dict[str, str], *, closes: bool) -> Iterator[tup
 
         def do_GET(self) -> None:
             seen.append((self.path.partition("?")[0], self.headers["authorization"]))
+            if not self.path.startswith(prefix):
+                self.close_connection = True
+                return
             body = json.dumps(problem).encode()
             self.send_response(status)
             self.send_header("content-length", str(len(body)))
@@ -52,7 +61,10 @@ def serve(status: int, problem: dict[str, str], *, closes: bool) -> Iterator[tup
         def do_POST(self) -> None:
             self.do_GET()
 
-    with ThreadingTCPServer((HOST, 0), Handler) as server:
+    class Server(ThreadingTCPServer):
+        allow_reuse_address = True
+
+    with Server((HOST, port), Handler) as server:
         threading.Thread(target=server.serve_forever, daemon=True).start()
         try:
             yield f"{HOST}:{server.server_address[1]}", seen
@@ -87,6 +99,41 @@ def test_after_any_other_response_the_token_is_sent(closes: bool) -> None:
     with serve(404, NOT_SET, closes=closes) as (address, seen):
         run(address, "client get k")
     assert seen == [("/livez", None), ("/api/raw/k", f"Bearer {TOKEN}")]
+
+
+@pytest.mark.full
+@pytest.mark.usefixtures("network")
+def test_after_a_close_the_check_is_repeated_in_the_api() -> None:
+    checks = [("/livez", None), ("/api/", None)]
+    with serve(404, NOT_SET, closes=False, prefix="/api/") as (address, seen):
+        run(address, "client get k")
+    assert seen == [*checks, ("/api/raw/k", f"Bearer {TOKEN}")]
+    with serve(400, NEEDS_TLS, closes=True, prefix="/api/") as (address, seen):
+        run(address, "client get k")
+    assert set(seen) == set(checks)
+    with serve(404, NOT_SET, closes=True, prefix="/nothing") as (address, seen):
+        run(address, "client get k --timeout 1s")
+    assert {token for _, token in seen} == {None}
+
+
+@pytest.mark.parametrize("notices_restart", [False, True])
+@pytest.mark.full
+@pytest.mark.usefixtures("network")
+def test_a_running_client_stops_sending_its_token_once_tls_is_required(notices_restart: bool) -> None:
+    with serve(404, NOT_SET, closes=True) as (address, seen):
+        client = RaftClient([address], token=TOKEN, timeout=2)
+        with suppress(RaftError):
+            client.get("k")
+    assert ("/api/raw/k", f"Bearer {TOKEN}") in seen
+    with client:
+        if notices_restart:
+            with pytest.raises(RaftError):
+                client.get("k")
+        with serve(400, NEEDS_TLS, closes=True, port=int(address.partition(":")[2])) as (_, seen):
+            for _ in range(3):
+                with pytest.raises(RaftError, match="RAFT_TLS_CA"):
+                    client.get("k")
+    assert sum(token is not None for _, token in seen) == (0 if notices_restart else 1)
 
 
 @pytest.mark.full

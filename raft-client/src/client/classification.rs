@@ -54,8 +54,11 @@ impl Problem {
         if status == 401 && ErrorCause::of(&detail) != Some(ErrorCause::UnknownCommonName) {
             detail = endpoint.unauthorized();
         }
-        if ErrorCause::of(&detail) == Some(ErrorCause::TlsRequired) && !endpoint.client_has_ca {
-            detail.push_str(", and name the cluster's CA certificate in RAFT_TLS_CA");
+        if ErrorCause::of(&detail) == Some(ErrorCause::TlsRequired) {
+            endpoint.checked.forget_all();
+            if !endpoint.client_has_ca {
+                detail.push_str(", and name the cluster's CA certificate in RAFT_TLS_CA");
+            }
         }
         ClientError::Problem { code, status, detail }
     }

@@ -402,7 +402,11 @@ impl Endpoint {
         let began = OnceLock::new();
         let connecting =
             self.connector.connect_to(addresses, within.min(ALL_ADDRESSES_TRIED_AFTER), &self.host, &began);
-        match (timeout_at(end, connecting).await, began.get()) {
+        let result = timeout_at(end, connecting).await;
+        if !matches!(result, Ok(Ok(_))) {
+            self.checked.forget(addresses);
+        }
+        match (result, began.get()) {
             (Ok(connected), _) => {
                 self.backoff.reset();
                 connected.map_err(|error| format!("cannot connect: {error}"))
@@ -415,14 +419,23 @@ impl Endpoint {
         }
     }
 
+    /// As [`Endpoint::stream`], to one address of the host.
+    pub(super) async fn checked_stream_to(
+        &self,
+        peer: SocketAddr,
+        end: Instant,
+    ) -> Result<Stream, TransportError> {
+        let stream = self.stream_to(&[peer], end).await.map_err(TransportError::NotSent)?;
+        self.check_plaintext(stream, end).await
+    }
+
     /// Opens a connection to one address of the host.
     pub(super) async fn dial_to(
         &self,
         peer: SocketAddr,
         end: Instant,
     ) -> Result<Http1Connection, TransportError> {
-        let stream = self.stream_to(&[peer], end).await.map_err(TransportError::NotSent)?;
-        let stream = self.check_plaintext(stream, end).await?;
+        let stream = self.checked_stream_to(peer, end).await?;
         self.handshake(stream, CloseMode::Close).await
     }
 

@@ -9,13 +9,13 @@ use std::pin::{Pin, pin};
 use std::task::{Context, Poll};
 
 use bytes::{Buf as _, Bytes, BytesMut};
-use hyper::header::AUTHORIZATION;
-use tokio::io::{AsyncReadExt as _, AsyncWrite as _, AsyncWriteExt as _, copy, sink};
+use tokio::io::{AsyncReadExt as _, AsyncWrite as _};
 use tokio::sync::{mpsc, oneshot};
 
 use super::connection::{ApiResponse, MAX_RESPONSE_BYTES, TransportError, media_type};
+use super::upgrade::request_upgrade;
+use crate::api::protocol::MULTIPLEX_PATH;
 use crate::api::protocol::frames::{self, Frame, UPGRADE_PROTOCOL};
-use crate::api::protocol::{LIVENESS_PATH, MULTIPLEX_PATH};
 use crate::client::Token;
 use crate::network::tls::Stream;
 
@@ -32,8 +32,6 @@ const MIN_READ_CAPACITY: usize = 4 << 10;
 /// program's other tasks run, which may take long. So the number doubles after each yield, until no response
 /// waits.
 const INITIAL_DELIVERY_BATCH: usize = 8;
-/// The maximum number of headers in the upgrade response, as in the responses that hyper parses.
-const MAX_HEADERS: usize = 100;
 
 type CallResult = Result<ApiResponse, TransportError>;
 
@@ -61,9 +59,12 @@ impl MultiplexedConnection {
         endpoint: &str,
         token: Option<&Token>,
     ) -> io::Result<Option<MultiplexedConnection>> {
-        if request_upgrade(&mut stream, UPGRADE_PROTOCOL, endpoint, token).await? != 101 {
-            return Ok(None);
-        }
+        let status = request_upgrade(&mut stream, MULTIPLEX_PATH, UPGRADE_PROTOCOL, endpoint, token).await?;
+        Ok((status == 101).then(|| MultiplexedConnection::start(stream, endpoint)))
+    }
+
+    /// Takes over a connection that has been upgraded.
+    pub(super) fn start(stream: Stream, endpoint: &str) -> MultiplexedConnection {
         let peer = stream.socket().peer_addr().ok();
         let (jobs, queue) = mpsc::unbounded_channel();
         let mut driver = ConnectionDriver {
@@ -87,7 +88,7 @@ impl MultiplexedConnection {
                 let _ = driver.deliver(usize::MAX);
             }
         });
-        Ok(Some(MultiplexedConnection { peer, jobs }))
+        MultiplexedConnection { peer, jobs }
     }
 
     /// Whether the connection is still there, as far as this side can tell.
@@ -268,56 +269,4 @@ impl ConnectionDriver {
         };
         Ok(Some((number, ApiResponse { endpoint, status, content_type, revision, body })))
     }
-}
-
-/// Asks a node to switch to a protocol in which the client sends first. Returns the status of the response.
-pub(super) async fn request_upgrade(
-    stream: &mut Stream,
-    protocol: &str,
-    endpoint: &str,
-    token: Option<&Token>,
-) -> io::Result<u16> {
-    let mut headers =
-        format!("host: {endpoint}\r\nconnection: upgrade\r\nupgrade: {protocol}\r\n").into_bytes();
-    if let Some(token) = token {
-        headers
-            .extend([AUTHORIZATION.as_str().as_bytes(), b": ", token.header().as_bytes(), b"\r\n"].concat());
-    }
-    let first = request_path(stream, MULTIPLEX_PATH, &headers).await?;
-    let (404, Some(unread)) = (first.status, first.unread) else { return Ok(first.status) };
-    // Nodes up to release 0.12.0 switch at this path. A proxy may close the connection instead.
-    let second = async {
-        copy(&mut (&mut *stream).take(unread), &mut sink()).await?;
-        request_path(stream, LIVENESS_PATH, &headers).await
-    };
-    Ok(second.await.map_or(first.status, |second| second.status))
-}
-
-/// The head of the response to a request for an upgrade.
-struct UpgradeResponse {
-    status: u16,
-    /// How many bytes of the body are still to be read, if its length is known.
-    unread: Option<u64>,
-}
-
-async fn request_path(stream: &mut Stream, path: &str, headers: &[u8]) -> io::Result<UpgradeResponse> {
-    stream.write_all(&[b"GET ", path.as_bytes(), b" HTTP/1.1\r\n", headers, b"\r\n"].concat()).await?;
-    stream.flush().await?;
-    let mut read = Vec::with_capacity(MIN_READ_CAPACITY);
-    while stream.read_buf(&mut read).await? > 0 {
-        let mut headers = [httparse::EMPTY_HEADER; MAX_HEADERS];
-        let mut response = httparse::Response::new(&mut headers);
-        let parsed = response.parse(&read).map_err(|error| frames::invalid(error.to_string()))?;
-        if let httparse::Status::Complete(head_length) = parsed {
-            let length = content_length(response.headers);
-            let unread = length.and_then(|length| length.checked_sub((read.len() - head_length) as u64));
-            return Ok(UpgradeResponse { status: response.code.unwrap_or_default(), unread });
-        }
-    }
-    Err(io::ErrorKind::UnexpectedEof.into())
-}
-
-fn content_length(headers: &[httparse::Header<'_>]) -> Option<u64> {
-    let header = headers.iter().find(|header| header.name.eq_ignore_ascii_case("content-length"))?;
-    str::from_utf8(header.value).ok()?.parse().ok()
 }

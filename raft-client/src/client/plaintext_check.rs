@@ -23,9 +23,23 @@ use super::pool::STALL_TIMEOUT;
 use crate::api::protocol::{ErrorCause, LIVENESS_PATH};
 use crate::network::tls::Stream;
 
+/// A path that a proxy for the API passes. A node responds with 404, before it checks for a token.
+const API_ROOT: &str = "/api/";
+
 /// The addresses that have served a request without TLS. Clones share them.
 #[derive(Clone, Debug, Default)]
 pub(super) struct CheckedAddresses(Arc<Mutex<HashSet<SocketAddr>>>);
+
+impl CheckedAddresses {
+    /// Checks these addresses again, because their nodes may restart with TLS.
+    pub(super) fn forget(&self, addresses: &[SocketAddr]) {
+        self.0.lock().retain(|address| !addresses.contains(address));
+    }
+
+    pub(super) fn forget_all(&self) {
+        self.0.lock().clear();
+    }
+}
 
 impl Endpoint {
     /// Returns a connection to the same address over which the token may be sent.
@@ -44,7 +58,7 @@ impl Endpoint {
         if peer.ip().to_canonical().is_loopback() || self.checked.0.lock().contains(&peer) {
             return Ok(stream);
         }
-        let request = Box::pin(timeout_at(deadline, self.request_liveness(&mut stream, deadline)));
+        let request = Box::pin(timeout_at(deadline, self.request_any_response(&mut stream, peer, deadline)));
         let result =
             with_stall_callback(request, pin!(sleep(STALL_TIMEOUT)), || self.avoid(Some(peer))).await;
         let Ok(result) = result else {
@@ -64,17 +78,34 @@ impl Endpoint {
         self.stream_to(&[peer], deadline).await.map_err(TransportError::NotSent)
     }
 
-    /// Sends a request without a token. Returns the response, and whether the connection stays open.
-    async fn request_liveness(
+    /// A proxy may close the connection for paths outside the API. That proves nothing, because an overloaded
+    /// node with TLS closes it too. So this asks again, and replaces `stream`.
+    async fn request_any_response(
         &self,
         stream: &mut Stream,
+        peer: SocketAddr,
+        deadline: Instant,
+    ) -> Result<(ApiResponse, bool), TransportError> {
+        match self.request_without_token(stream, LIVENESS_PATH, deadline).await {
+            Err(TransportError::NotSent(_)) => {}
+            result => return result,
+        }
+        *stream = self.stream_to(&[peer], deadline).await.map_err(TransportError::NotSent)?;
+        self.request_without_token(stream, API_ROOT, deadline).await
+    }
+
+    /// Returns the response, and whether the connection stays open.
+    async fn request_without_token(
+        &self,
+        stream: &mut Stream,
+        path: &'static str,
         deadline: Instant,
     ) -> Result<(ApiResponse, bool), TransportError> {
         let failed = |error: hyper::Error| match error.is_parse() {
             true => TransportError::not_http(&error),
             false => TransportError::NotSent(describe(&error)),
         };
-        let mut request = ApiRequest::report(LIVENESS_PATH).to_request(deadline).map(Full::<Bytes>::new);
+        let mut request = ApiRequest::report(path).to_request(deadline).map(Full::<Bytes>::new);
         request.headers_mut().insert(HOST, self.host_header.clone());
         let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(failed)?;
         let mut exchange = pin!(async {

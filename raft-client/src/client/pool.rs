@@ -4,27 +4,26 @@
 //! several runtimes. So each runtime has a pool of its own: a call never depends on another thread, or on a
 //! runtime that may be idle, blocked or gone.
 
-use std::io;
 use std::net::SocketAddr;
-use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use raft_fork::sync::Mutex;
 use tokio::runtime::{Handle, Id};
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, timeout_at};
 
 use super::api_request::ApiRequest;
 use super::connection::{Connection, Endpoint, Http1Connection, TransportError};
-use super::liveness::with_stall_callback;
 use super::multiplexed::MultiplexedConnection;
+use super::upgrade::{UpgradeError, within};
+use crate::api::protocol::frames::UPGRADE_PROTOCOL;
 use crate::system::in_flight::InFlightGuard;
 use crate::system::single_flight::SingleFlight;
 
 /// The maximum number of idle connections to keep.
 const MAX_IDLE_CONNECTIONS: usize = 64;
-/// The time limit for opening a [`MultiplexedConnection`].
+/// The time limit for each step of opening a [`MultiplexedConnection`].
 const UPGRADE_TIMEOUT: Duration = Duration::from_millis(500);
 /// An address that has not responded to a connection's first request after this time is avoided. Calls then
 /// fail over shortly after.
@@ -157,22 +156,19 @@ impl Endpoint {
     }
 
     async fn open_multiplexed(&self) -> Upgrade {
-        let deadline = Instant::now() + UPGRADE_TIMEOUT;
         let opening = async {
-            let stream = self.stream(deadline + UPGRADE_TIMEOUT).await.map_err(io::Error::other)?;
-            let peer = stream.socket().peer_addr().ok();
-            let opening = MultiplexedConnection::open(stream, &self.address, self.tokens.first());
-            with_stall_callback(pin!(opening), pin!(sleep(STALL_TIMEOUT)), || self.avoid(peer)).await
+            let stream = within(UPGRADE_TIMEOUT, self.stream(Instant::now() + 2 * UPGRADE_TIMEOUT)).await?;
+            self.upgrade(stream, UPGRADE_PROTOCOL, UPGRADE_TIMEOUT, STALL_TIMEOUT).await
         };
-        let delay = match timeout_at(deadline, opening).await {
-            Ok(Ok(Some(connection))) => return Upgrade::Open(connection),
+        let delay = match opening.await {
+            Ok((101, stream)) => return Upgrade::Open(MultiplexedConnection::start(stream, &self.address)),
             // The error can be dropped: the call next opens a connection of its own, and reports why that
             // fails.
-            Ok(Err(_)) => RECONNECT_DELAY,
+            Err(UpgradeError::Failed(_)) => RECONNECT_DELAY,
             // The timeout was noticed long after the deadline, so this runtime was idle or blocked. The node
             // may well have responded in time.
-            Err(_) if deadline.elapsed() > STALL_TIMEOUT => Duration::ZERO,
-            Ok(Ok(None)) | Err(_) => UPGRADE_RETRY_DELAY,
+            Err(UpgradeError::TimedOut(deadline)) if deadline.elapsed() > STALL_TIMEOUT => Duration::ZERO,
+            Ok(_) | Err(UpgradeError::TimedOut(_)) => UPGRADE_RETRY_DELAY,
         };
         Upgrade::Refused(Instant::now() + delay)
     }

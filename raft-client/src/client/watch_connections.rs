@@ -26,8 +26,8 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::ClientError;
 use super::connection::{DIAL_TIMEOUT, Endpoint, StreamedBody, TransportError};
-use super::multiplexed::request_upgrade;
 use super::pool::UPGRADE_RETRY_DELAY;
+use super::upgrade::{UpgradeError, within};
 use super::watch::IDLE_TIMEOUT;
 use crate::api::protocol::HTTP2_UPGRADE_PROTOCOL;
 use crate::system::single_flight::SingleFlight;
@@ -146,8 +146,7 @@ impl Endpoint {
     }
 
     async fn open_http2(&self) -> Upgrade {
-        let deadline = Instant::now() + DIAL_TIMEOUT;
-        let mut stream = match self.stream(deadline).await {
+        let stream = match self.stream(Instant::now() + DIAL_TIMEOUT).await {
             Ok(stream) => stream,
             // The watch next opens a connection of its own, and reports the refusal.
             Err(TransportError::Refused(_)) => return Upgrade::Refused(Instant::now() + UPGRADE_RETRY_DELAY),
@@ -155,23 +154,23 @@ impl Endpoint {
         };
         let peer = stream.socket().peer_addr().ok();
         let upgrade = async {
-            let token = self.tokens.first();
-            match request_upgrade(&mut stream, HTTP2_UPGRADE_PROTOCOL, &self.address, token).await? {
+            let (status, stream) =
+                self.upgrade(stream, HTTP2_UPGRADE_PROTOCOL, DIAL_TIMEOUT, DIAL_TIMEOUT).await?;
+            match status {
                 101 => {}
                 // The server is overloaded or unavailable. Do not fall back to a connection for each watch:
                 // those would fail too, and could use up the process's file descriptors.
-                status @ (429 | 502..=504) => return Err(io::Error::other(format!("status {status}"))),
+                429 | 502..=504 => return Err(UpgradeError::Failed(format!("status {status}"))),
                 _ => return Ok(Upgrade::Refused(Instant::now() + UPGRADE_RETRY_DELAY)),
             }
-            let (requests, connection) = settings().handshake(stream).await.map_err(io::Error::other)?;
+            let (requests, connection) = within(DIAL_TIMEOUT, settings().handshake(stream)).await?;
             let task = tokio::spawn(connection).abort_handle();
             let (last_received, is_retired) = Default::default();
             let streams = Arc::new(Semaphore::new(MAX_STREAMS));
             let connection = Http2Connection { requests, streams, task, peer, last_received, is_retired };
             Ok(Upgrade::Open(Arc::new(connection)))
         };
-        let upgraded = timeout_at(deadline, upgrade).await.unwrap_or_else(|late| Err(late.into()));
-        upgraded.unwrap_or_else(|error| {
+        upgrade.await.unwrap_or_else(|error| {
             self.avoid(peer);
             Upgrade::Failed(format!("cannot open a connection for watches: {error}"))
         })

@@ -34,7 +34,7 @@ async fn a_proxy_may_add_as_many_headers_to_an_upgrade_as_to_other_responses() {
         let response = format!("HTTP/1.1 200 OK\r\n{}\r\n", "a: b\r\n".repeat(count));
         proxy.write_all(response.as_bytes()).await.unwrap();
         let mut stream = crate::network::tls::Stream::Plain(stream);
-        let status = multiplexed::request_upgrade(&mut stream, "x", "host", None).await;
+        let status = upgrade::request_upgrade(&mut stream, "/", "x", "host", None).await;
         assert_eq!(status.ok(), (count <= 100).then_some(200));
     }
 }
@@ -58,26 +58,5 @@ async fn listings_continue_after_a_full_page() {
         let client = client(&[&server.address], 1).with_timeout(TIMEOUT);
         assert_eq!(client.store().list_leases().await.unwrap().len(), count);
         assert_eq!(client.binary_keys("", 20_000).await.unwrap().len(), count);
-    }
-}
-
-#[tokio::test]
-async fn after_a_404_an_upgrade_is_requested_as_from_an_older_node() {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    for (length, closes, status) in [(0, false, 101), (100_000, false, 101), (5, true, 404)] {
-        let stream = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
-        let (mut node, _) = listener.accept().await.unwrap();
-        tokio::spawn(async move {
-            assert!(read_request(&mut node).await.unwrap().line.starts_with("GET /multiplex "));
-            let response =
-                format!("HTTP/1.1 404 X\r\nContent-Length: {length}\r\n\r\n{}", "x".repeat(length));
-            node.write_all(response.as_bytes()).await.unwrap();
-            if !closes {
-                assert!(read_request(&mut node).await.unwrap().line.starts_with("GET /livez "));
-                node.write_all(b"HTTP/1.1 101 X\r\n\r\n").await.unwrap();
-            }
-        });
-        let mut stream = crate::network::tls::Stream::Plain(stream);
-        assert_eq!(multiplexed::request_upgrade(&mut stream, "x", "host", None).await.unwrap(), status);
     }
 }

@@ -1,0 +1,71 @@
+"""A client that cannot switch protocols at `/multiplex` does so at `/livez`, as 0.12.0 did."""
+
+import asyncio
+import contextlib
+import socket
+import time
+
+import pytest
+from raft_harness import TIMEOUT, eventually
+from raft_harness.proxy import CHUNK_SIZE, ThrottlingProxy
+from raft_py import AsyncRaftClient, RaftClient
+
+
+class OlderPathProxy(ThrottlingProxy):
+    """Switches protocols only at `/livez`. Rejects `/multiplex` with a status, or closes the connection."""
+
+    def __init__(self, target: int, status: int | None, delay: float = 0) -> None:
+        self.status = status
+        self.delay = delay
+        self.used_protocols: set[str] = set()
+        super().__init__(target, float("inf"))
+
+    def _relay(self, caller: socket.socket, called: socket.socket) -> None:
+        self._start(self._negotiate, caller, called)
+
+    def _negotiate(self, caller: socket.socket, called: socket.socket) -> None:
+        with contextlib.suppress(OSError):
+            while (request := caller.recv(CHUNK_SIZE)).startswith(b"GET /multiplex "):
+                time.sleep(self.delay)
+                if self.status is None:
+                    caller.shutdown(socket.SHUT_RDWR)
+                    return
+                caller.sendall(b"HTTP/1.1 %d X\r\ncontent-length: 0\r\n\r\n" % self.status)
+            if protocol := request.partition(b"\r\nupgrade: ")[2].partition(b"\r\n")[0]:
+                time.sleep(self.delay)
+                called.sendall(request.replace(b"GET /livez ", b"GET /multiplex "))
+                caller.sendall(called.recv(CHUNK_SIZE))
+                if request := caller.recv(CHUNK_SIZE):
+                    self.used_protocols.add(protocol.decode())
+            called.sendall(request)
+            super()._relay(caller, called)
+
+
+def read_concurrently_until_multiplexed(proxy: OlderPathProxy) -> None:
+    async def read() -> None:
+        async with AsyncRaftClient([f"127.0.0.1:{proxy.port}"], timeout=TIMEOUT) as client:
+            await asyncio.gather(*(client.get("k") for _ in range(10)))
+
+    def is_multiplexed() -> bool:
+        asyncio.run(read())
+        return "raft-frames" in proxy.used_protocols
+
+    eventually(is_multiplexed, "the calls are multiplexed")
+
+
+@pytest.mark.parametrize("status", [None, *(pytest.param(it, marks=pytest.mark.full) for it in (403, 502))])
+def test_any_rejection_leads_to_the_older_path(make_cluster, status: int | None) -> None:
+    node = make_cluster(1).start()[0]
+    with OlderPathProxy(node.port, status) as proxy:
+        with RaftClient([f"127.0.0.1:{proxy.port}"], timeout=TIMEOUT) as client:
+            watches = [client.watch("k") for _ in range(3)]
+            client.set("k", 1)
+            assert [next(iter(watch)).value for watch in watches] == [1, 1, 1]
+        assert "raft-http2" in proxy.used_protocols
+        read_concurrently_until_multiplexed(proxy)
+
+
+@pytest.mark.full
+def test_each_request_has_its_own_time_limit(make_cluster) -> None:
+    with OlderPathProxy(make_cluster(1).start()[0].port, 404, delay=0.28) as proxy:
+        read_concurrently_until_multiplexed(proxy)
