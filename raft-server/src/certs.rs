@@ -79,7 +79,8 @@ pub(crate) fn run(args: &CertsArgs) -> Result<(), Failure> {
     let shown = dir.display();
     let text = format!(
         "Made {}certificates for {} and for clients in {shown}. They last {} days.\nStart {first} with \
-         --tls-ca {shown}/ca.crt --tls-cert {shown}/{first}.crt --tls-key {shown}/{first}.key\nClients find \
+         --tls-ca {shown}/ca.crt --tls-cert {shown}/{first}.crt --tls-key {shown}/{first}.key\nTo listen \
+         beyond loopback, it also needs --token-file FILE, or --tls-client-auth\nClients find \
          the nodes with RAFT_TLS_CA={shown}/ca.crt\n",
         if is_new { "a new certificate authority, and " } else { "" },
         nodes.iter().map(describe_node).collect::<Vec<_>>().join(", "),

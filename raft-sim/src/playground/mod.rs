@@ -114,7 +114,8 @@ pub fn answer(link: &str, file: &[u8]) -> String {
     })
 }
 
-const NO_FILE: &str = "A link cannot contain a file. Choose it with “Open a file”.";
+const NO_FILE: &str = "A link cannot contain a file. Choose it with “Open a file”, or open the URL that \
+                       raft-server playground FILE has printed.";
 const NO_BUGS: &str = "This program has no injected bugs. raft-sim has saved the run in a file: choose it \
                        with “Open a file”, or start raft-server playground with it.";
 
