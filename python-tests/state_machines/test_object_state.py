@@ -102,7 +102,8 @@ def test_one_unsupported_value_in_a_container_fails_the_snapshot(in_slot):
         it.users.append(object())
     else:
         it["bob"] = object()
-    with pytest.raises(SnapshotFailure, match="has the type object"):
+    path = r"Users\.users\[1\]" if in_slot else r"Accounts\.\[items\]\['bob'\]"
+    with pytest.raises(SnapshotFailure, match=f"{path} has the type object"):
         host.snapshot()
 
 

@@ -1,9 +1,13 @@
 """What snapshots do with the attributes that a dataclass does not declare."""
 
+import itertools
 import re
+from collections import deque
 from dataclasses import dataclass, field
 
+import pytest
 from raft_py import replicated
+from raft_py._objects.codec import Codec
 from raft_py._objects.machine_host import MachineHost
 
 
@@ -23,8 +27,14 @@ class Shop:
         self.orders.clear()
 
 
+@dataclass(frozen=True)
+class Tag:
+    name: str
+
+
 def restored(*orders):
     host = MachineHost(Shop())
+    host.level_raised(8)
     host.machine.orders.extend(orders)
     MachineHost(other := Shop()).restore(host.snapshot())
     return other.orders
@@ -44,10 +54,12 @@ def test_they_are_restored():
     assert (undeclared(first), undeclared(second)) == ({"paid": True, "tags": {"gift"}}, {})
 
 
-def test_an_unsupported_value_and_a_parent_are_omitted():
+def test_an_unsupported_value_is_omitted_and_a_parent_is_kept():
     parent = order(1)
     parent.parts.append(order(2, parent=parent, pattern=re.compile("a"), paid=True))
-    assert undeclared(restored(parent)[0].parts[0]) == {"paid": True}
+    (found,) = restored(parent)
+    assert undeclared(found.parts[0]).keys() == {"paid", "parent"}
+    assert found.parts[0].parent is found
 
 
 def test_an_unsupported_value_does_not_affect_other_records():
@@ -67,3 +79,91 @@ def test_a_snapshot_has_no_digest_while_it_contains_one():
         shop.orders = [order(1, **attributes)]
         host.snapshot()
         assert host.uncompared == uncompared
+
+
+def chain(count):
+    orders = [order(number) for number in range(count)]
+    for one, other in itertools.pairwise(orders):
+        one.next, other.previous = other, one
+    return orders
+
+
+def backward_chain(count):
+    orders = chain(count)
+    for it in orders[:-1]:
+        del it.next
+    return orders
+
+
+def shared(count, *more):
+    prices = [*map(Tag, map(str, range(count))), *more]
+    return [order(number, prices=prices, own=[prices]) for number in range(count)]
+
+
+def dag(count):
+    top = order(0)
+    for number in range(count):
+        top = order(number, left=top, right=top, both=[top, top])
+    return [top]
+
+
+SHAPES = {
+    "backward chain": backward_chain,
+    "chain": chain,
+    "head of a chain": lambda count: chain(count)[:1],
+    "shared": shared,
+    "shared and unsupported": lambda count: shared(count, object()),
+    "repeated record": lambda count: shared(count)[:1] * count,
+    "dag": dag,
+}
+
+
+@pytest.mark.parametrize("shape", SHAPES)
+def test_the_cost_is_linear(shape, monkeypatch):
+    count, calls, convert = 200, itertools.count(), Codec.convert
+
+    def counted(codec, value):
+        if next(calls) > 30 * count:
+            pytest.fail("too many conversions")
+        return convert(codec, value)
+
+    monkeypatch.setattr(Codec, "convert", counted)
+    host = MachineHost(shop := Shop())
+    shop.orders = SHAPES[shape](count)
+    host._snapshots.check()
+    assert len(host.snapshot()) < 2000 * count
+
+
+@pytest.mark.parametrize("listed", [1, 2000])
+def test_a_long_chain_is_restored(listed):
+    found = restored(*restored(*chain(2000)[:listed]))
+    last = found[0]
+    while hasattr(last, "next"):
+        assert last.next.previous is last
+        last = last.next
+    assert last.number == 1999
+    assert listed == 1 or last is found[-1]
+
+
+def test_shared_values_stay_shared():
+    child, prices = order(2), {"tea": 3}
+    index = {"a": child, "b": (child, deque([child])), "c": order(3, parts=[child])}
+    child.parent = order(1, parts=[child], index=index, prices=prices)
+    child.prices = prices
+    (found,) = restored(child.parent)
+    index, (child,) = found.index, found.parts
+    assert all(it is child for it in (index["a"], index["b"][0], index["b"][1][0], index["c"].parts[0]))
+    assert child.prices is found.prices
+    assert child.prices == prices
+
+
+def test_deep_and_endless_values_are_omitted():
+    deep, endless, (one, other) = [], [], map(Tag, "ab")
+    for _ in range(2000):
+        deep = [deep]
+    endless.append(endless)
+    vars(one).update(peers={other}, own=[1])
+    vars(other).update(peers={one})
+    (found,) = restored(order(1, parts=[{one}], deep=deep, endless=endless))
+    assert undeclared(found) == {}
+    assert [it.own for it in found.parts[0]] == [[1]]

@@ -26,7 +26,8 @@ class AddedAttributes:
 
     def _encoded(self) -> dict[str, bytes | None]:
         attributes = sorted(vars(self._part).copy().items())
-        return {name: self._codec.try_encode(it) for name, it in attributes if name not in self._ignored}
+        # A snapshot has each two levels deep, which counts towards the limit.
+        return {name: self._codec.try_encode([[it]]) for name, it in attributes if name not in self._ignored}
 
     def changed(self) -> dict[str, Any]:
         """Returns those that belong into a snapshot."""
@@ -34,7 +35,9 @@ class AddedAttributes:
         for name, encoded in self._encoded().items():
             if encoded is None:
                 where = f"{type(self._part).__name__}.{name}"
-                warn_in_background(f"Snapshots omit {where}, because it has an unsupported type", once=where)
+                warn_in_background(
+                    f"Snapshots omit {where}, because it is unsupported or too deep", once=where
+                )
             elif encoded != self._initial.get(name):
                 changed[name] = vars(self._part)[name]
         return changed
@@ -46,5 +49,5 @@ class AddedAttributes:
             if (initial := self._initial.get(name)) is None:
                 del attributes[name]
             else:
-                attributes[name] = self._codec.decode(initial, is_state=True)
+                attributes[name] = self._codec.decode(initial, is_state=True)[0][0]
         attributes.update(stored)

@@ -13,13 +13,14 @@ The native module reads and writes the text. This module converts the types that
 from __future__ import annotations
 
 import contextlib
+import dataclasses
 import functools
 from base64 import b64decode, b64encode
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from enum import Enum, Flag
-from typing import Any, Optional
+from typing import Any, Optional, cast
 from uuid import UUID
 
 from raft_py import _native
@@ -35,7 +36,8 @@ from raft_py._objects.class_registry import (
     model_state,
     undeclared_attributes,
 )
-from raft_py._objects.undeclared_attributes import UndeclaredAttributes
+from raft_py._objects.class_traits import SCALAR_TYPES
+from raft_py._objects.undeclared_attributes import Abridged, Layout, is_simple, with_changes
 
 __all__ = ["MAX_DEPTH", "ClassMismatchError", "Codec", "DecodeError"]
 
@@ -95,7 +97,12 @@ class Codec:
     def __init__(self, classes: ClassRegistry, *, is_for_snapshots: bool = False) -> None:
         self.is_strict = False
         """Whether to refuse dataclasses with attributes that they do not declare."""
-        self._undeclared = UndeclaredAttributes(self.convert, self.supports_type)
+        self.has_written_undeclared = False
+        """Whether it has encoded such an attribute, since this was last reset."""
+        self.needs_layout = False
+        """Whether it has met one that it can encode only within `laid_out`, since this was last reset."""
+        self._inline: dict[int, dict[str, Any]] = {}
+        self._shared_fields: set[tuple[type, str]] = set()
         self.writes_folds = True
         """Whether a `datetime` or `time` is encoded with its `fold`."""
         self.reads_folds = True
@@ -108,6 +115,7 @@ class Codec:
             int: lambda value: None if abs(value) < _MAX_PLAIN_INT else _convert_to_text(int, value),
             datetime: self._convert_time,
             time: self._convert_time,
+            Abridged: self._convert_abridged,
             timedelta: lambda it: ("$timedelta", [it.days, it.seconds, it.microseconds], False, None),
         }
 
@@ -145,10 +153,57 @@ class Codec:
         except (TypeError, RecursionError):
             return None
 
-    def begin_snapshot(self) -> UndeclaredAttributes:
-        """Returns what selects the undeclared attributes of dataclasses from now on."""
-        self._undeclared = UndeclaredAttributes(self.convert, self.supports_type)
-        return self._undeclared
+    @contextlib.contextmanager
+    def laid_out(self, elements: list[Any], owners: Iterable[object]) -> Iterator[list[Any] | None]:
+        """Encodes all undeclared attributes in a snapshot's elements meanwhile, instead of only the simple
+        ones. Returns the table that the snapshot must then contain (`undeclared_attributes.py`)."""
+        layout = Layout(self.convert, self._attributes_to_lay_out, self._classes.removed_fields)
+        table = layout.arrange(elements, owners)
+        self._inline = layout.inline
+        try:
+            yield table
+        finally:
+            self._inline = {}
+
+    def note_shared(self, find_attributes: Callable[[], set[tuple[type, str]]]) -> None:
+        """Notes the attributes in which a snapshot has shared references. A removed field among them is still
+        encoded like a declared one, so that the code which declares it finds it after a rollback."""
+        if removed := self._classes.removed_fields:
+            self._shared_fields |= {it for it in find_attributes() if it[1] in removed.get(it[0], ())}
+
+    def _attributes_to_lay_out(self, value: Any) -> dict[str, Any]:
+        attributes = self._extra_attributes(value).items()
+        return {name: it for name, it in attributes if (type(value), name) not in self._shared_fields}
+
+    def _extra_attributes(self, value: Any) -> dict[str, Any]:
+        """Returns a record's undeclared attributes and removed fields. A snapshot replaces no method."""
+        kind: Any = type(value)
+        undeclared = undeclared_attributes(value) if dataclasses.is_dataclass(kind) else ()
+        if not (names := {*self._classes.removed_fields.get(kind, ()), *undeclared}):
+            return {}
+        attributes = sorted(vars(value).items())
+        return {
+            name: it for name, it in attributes if name in names and not callable(getattr(kind, name, None))
+        }
+
+    def _inline_attributes(self, record: Any) -> dict[str, Any]:
+        kept = {}
+        for name, value in self._extra_attributes(record).items():
+            if (type(record), name) in self._shared_fields:
+                kept[name] = value
+            elif not is_simple(value):
+                self.needs_layout = self.needs_layout or self.supports_type(type(value))
+            elif type(value) in SCALAR_TYPES or self.try_encode(value):
+                kept[name] = value
+        kept |= self._inline.get(id(record), {})
+        self.has_written_undeclared |= bool(kept)
+        return dict(sorted(kept.items()))
+
+    def _convert_abridged(self, abridged: Abridged) -> Conversion:
+        tag, content, is_mutable, fields = cast(Conversion, self.convert(abridged.value))
+        if fields is not None:
+            return tag, content | abridged.changes, is_mutable, fields
+        return tag, [with_changes(content[0], abridged.changes), *content[1:]], is_mutable, None
 
     def supports_type(self, kind: type) -> bool:
         """Whether a type itself is supported, whatever its values contain."""
@@ -201,7 +256,7 @@ class Codec:
             content = model_state(value) if is_model else {name: getattr(value, name) for name in fields}
             if not ((removed or undeclared) and self._is_for_snapshots):
                 return tag, content, not is_frozen, fields
-            kept = self._undeclared.select(value, {*removed, *undeclared})
+            kept = self._inline_attributes(value)
             return tag, content | kept, not is_frozen, fields | dict.fromkeys(kept, ())
 
         return convert_record
@@ -226,8 +281,10 @@ class Codec:
         """Names an attribute that is not always encoded. Programs may use some as caches."""
         why = (
             f"the attribute {attribute}, which the dataclass {kind.__name__} does not declare. Arguments "
-            "and results lack it, and so do snapshots if its type is unsupported: declare it as a field with "
-            "a default value, or as a functools.cached_property if it can be computed again"
+            "and results lack it. So do snapshots, if its value has an unsupported part, or over 100 or "
+            "endless levels of items and fields, and sometimes if the record is in a set or a key: declare "
+            "it as a field with a default value, or as a functools.cached_property if it can be computed "
+            "again"
         )
         if self.is_strict:
             raise TypeError(f"has {why}")

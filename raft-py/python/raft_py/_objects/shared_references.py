@@ -9,6 +9,7 @@ gains fields. The native encoder finds them.
 from __future__ import annotations
 
 import contextlib
+import itertools
 from collections import deque
 from typing import Any
 
@@ -23,6 +24,19 @@ def restore_shared(state: list[Any], shared: list[list[Any]]) -> None:
             for step in first_path:
                 target = _child(target, step)
             _replace(state, path, target)
+
+
+def attributes_in(state: list[Any], shared: list[list[Any]]) -> set[tuple[type, str]]:
+    """Returns the class and name of each attribute on the paths of shared references."""
+    found: set[tuple[type, str]] = set()
+    for path in itertools.chain.from_iterable(shared):
+        with contextlib.suppress(KeyError):
+            parent = state
+            for step in path:
+                if not isinstance(parent, (dict, *_SEQUENCES)):
+                    found.add((type(parent), step))
+                parent = _child(parent, step)
+    return found
 
 
 def _child(parent: Any, step: Any) -> Any:
@@ -43,7 +57,8 @@ def _replace(parent: Any, path: list[Any], target: Any) -> Any:
     if not path:
         return target
     step, *rest = path
-    child = _replace(_child(parent, step), rest, target)
+    is_attribute = not rest and not isinstance(parent, (dict, *_SEQUENCES))  # It need not exist yet.
+    child = target if is_attribute else _replace(_child(parent, step), rest, target)
     if type(parent) is tuple:
         return (*parent[:step], child, *parent[step + 1 :])
     if isinstance(parent, (dict, list, deque)):

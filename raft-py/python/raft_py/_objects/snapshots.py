@@ -5,6 +5,7 @@
 The extras exist only if an object has some, and the deleted names if there are some, or after the extras.
 So the last element is the deleted names, as in stored snapshots. With shared references, that list
 is the value of `"state"` in an object that also has `"shared"` (`shared_references.py`).
+The last element can also have a table of undeclared attributes (`undeclared_attributes.py`).
 """
 
 from __future__ import annotations
@@ -19,7 +20,8 @@ from raft_py._log import warn_visibly_once
 from raft_py._objects.codec import Codec
 from raft_py._objects.collections_codec import unshared_in
 from raft_py._objects.object_state import CheckValue, ObjectState, Values
-from raft_py._objects.shared_references import restore_shared
+from raft_py._objects.shared_references import attributes_in, restore_shared
+from raft_py._objects.undeclared_attributes import TABLE
 
 T = TypeVar("T")
 
@@ -37,6 +39,7 @@ class Snapshots:
     def __init__(self, name: str, parts: Mapping[str, Any], codec: Codec) -> None:
         self._name = name
         self._codec = codec
+        self._parts = parts
         self._states = {on: ObjectState(part, codec) for on, part in parts.items()}
         self._has_extras = any(state.has_extras for state in self._states.values())
         self._uncompared = [state.uncompared() for state in self._states.values()] + [[]] * self._has_extras
@@ -97,13 +100,22 @@ class Snapshots:
     def _read(self, use: Callable[[dict[str, Values]], T], budget: int | None) -> T:
         """Finding the values to omit means encoding them twice, so that begins only after a failure."""
         check = self._checker(budget) if self._omits_values else None
+        values: dict[str, Values] = {}
         try:
-            return use({on: state.read(check) for on, state in self._states.items()})
+            values = {on: state.read(check) for on, state in self._states.items()}
+            return use(values)
         except TypeError:
-            if self._omits_values:
+            if check:
+                self._check_extras(values, check)
                 raise
         self._omits_values = True
         return self._read(use, budget)
+
+    def _check_extras(self, values: Mapping[str, Values], check: CheckValue) -> None:
+        """Raises an error that names an unsupported extra as the program does, instead of by its element."""
+        for on, it in values.items():
+            for name, value in it.extras.items():
+                check(value, f"{on or self._name}.{name}")
 
     def _elements(self, values: Mapping[str, Values]) -> list[tuple[Any, str]]:
         """Returns the elements after the head, each with its name for messages."""
@@ -124,14 +136,27 @@ class Snapshots:
         return True
 
     def _encode(self, head: bytes, with_references: bool, values: Mapping[str, Values]) -> Pieces:
+        codec = self._codec
+        codec.needs_layout = codec.has_written_undeclared = False
+        elements = self._elements(values)
+        pieces = self._write(head, with_references, elements)
+        table = None
+        if codec.needs_layout:
+            with codec.laid_out([value for value, _ in elements], self._parts.values()) as table:
+                if table:
+                    deleted, name = elements.pop() if len(elements) > len(values) else ({}, TABLE)
+                    elements.append(({**deleted, TABLE: table}, name))
+                pieces = self._write(head, with_references, elements)
+        has_added = any(it.extras and not self._states[on].has_extras for on, it in values.items())
+        self._is_compared = not (has_added or table or codec.has_written_undeclared)
+        return pieces
+
+    def _write(self, head: bytes, with_references: bool, elements: list[tuple[Any, str]]) -> Pieces:
         references = _native.References() if with_references else None
-        undeclared = self._codec.begin_snapshot()
         pieces = [b"[", head]
-        for value, name in self._elements(values):
+        for value, name in elements:
             pieces += b",", self._codec.encode(value, name, is_state=True, references=references)
         pieces.append(b"]")
-        has_added = any(it.extras and not self._states[on].has_extras for on, it in values.items())
-        self._is_compared = not (has_added or undeclared.has_saved)
         if not references:
             return pieces
         pairs = [references.pair(number) for number in range(len(references))]
@@ -142,8 +167,12 @@ class Snapshots:
         decoded = self._codec.decode(snapshot, is_state=True)
         (head, *elements), shared = decoded.values() if isinstance(decoded, dict) else (decoded, [])
         restore_shared(elements, shared)
+        self._codec.note_shared(lambda: attributes_in(elements, shared))
         trailer: list[dict[str, Any]] = [{}, {}, *elements[len(self._states) :]]
         extras, deleted = trailer[-2:]
+        if TABLE in deleted:
+            _, links = deleted[TABLE]
+            restore_shared(elements, links)
         found = zip(self._states, elements)
         return head, [Values(it, extras.get(on, {}), deleted.get(on, [])) for on, it in found]
 
