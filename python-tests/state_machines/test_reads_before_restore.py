@@ -70,7 +70,7 @@ def test_a_read_times_out_during_a_restore(node_with):
     may_restore = threading.Event()
     with node_with(it := bans(may_restore.wait), timeout=0.5):
         try:
-            with pytest.raises(NoLeaderError, match="is starting"):
+            with pytest.raises(NoLeaderError, match=r"has not been restored yet.*during its import"):
                 _ = it.banned
         finally:
             may_restore.set()
