@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import itertools
 import random
+import time
 from pathlib import Path
 from typing import Any
 from unittest import mock
@@ -16,6 +17,7 @@ from raft_harness.python_binding import solo
 from raft_py import ConfigError, RaftClient, RaftNode, channels
 from raft_py._adapters import pubsub
 from raft_py._adapters.connection import Connection
+from raft_py._kv.recipe_io import AsyncIo
 from raft_py.channels import RaftChannelLayer
 from raft_py.testing import RaftCluster
 
@@ -326,7 +328,7 @@ def test_a_receive_that_times_out_loses_no_job(node: RaftNode) -> None:
             with contextlib.suppress(TimeoutError):
                 found.append(await asyncio.wait_for(layer.receive("jobs"), attempt / 2000))
         found += await receive(layer, "jobs", 40 - len(found))
-        assert sorted(found) == list(range(40))
+        assert found == list(range(40))
 
     asyncio.run(main())
 
@@ -342,5 +344,72 @@ def test_a_work_queue_also_gets_group_messages_and_those_of_a_layer_without_expi
         await plain.group_send("all", "to all")
         await plain.send("jobs", "published")
         assert await receive(worker, "jobs", 2) == ["to all", "published"]
+
+    asyncio.run(main())
+
+
+async def cancel_during_removal(layer: RaftChannelLayer, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Cancels a `receive` once it has begun to remove a job."""
+    take = AsyncIo.take
+
+    async def cancelling(*arguments: Any) -> Any:
+        receiving.cancel()
+        return await take(*arguments)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(AsyncIo, "take", cancelling)
+        receiving = asyncio.create_task(layer.receive("jobs"))
+        await asyncio.wait([receiving], timeout=TIMEOUT)
+    assert receiving.cancelled()
+
+
+def test_the_next_receive_gets_the_job_of_a_cancelled_one(
+    node: RaftNode, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    layer = RaftChannelLayer(node, expiry=3600)
+
+    async def main() -> None:
+        for number in range(3):
+            await layer.send("jobs", number)
+        for number in range(3):
+            await cancel_during_removal(layer, monkeypatch)
+            with mock.patch.object(AsyncIo, "take", side_effect=AssertionError):
+                assert await receive(layer, "jobs") == [number]
+
+    asyncio.run(main())
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("end", ["loop", "client", "time"])
+def test_a_job_that_no_receive_gets_returns_with_its_ttl(
+    node: RaftNode, monkeypatch: pytest.MonkeyPatch, end: str
+) -> None:
+    def jobs() -> list[Any]:
+        return list(node.items("channels/queues/jobs/items/"))
+
+    async def main() -> None:
+        await layer.send("jobs", "job")
+        await cancel_during_removal(layer, monkeypatch)
+        if end == "client":
+            client.close()
+        elif end == "time":
+            await asyncio.to_thread(eventually, jobs, "it is back")
+
+    with RaftClient([f"127.0.0.1:{node.port}"]) as client:
+        layer = RaftChannelLayer(client, expiry=3600)
+        asyncio.run(main())
+        assert [it.lease is not None for it in jobs()] == [True]
+
+
+@pytest.mark.full
+def test_a_job_expires_between_two_receives(node: RaftNode, monkeypatch: pytest.MonkeyPatch) -> None:
+    layer = RaftChannelLayer(node, expiry=3600)
+
+    async def main() -> None:
+        await layer.send("jobs", "old")
+        await cancel_during_removal(layer, monkeypatch)
+        await layer.send("jobs", "new")
+        with mock.patch("time.time", return_value=time.time() + 3601):
+            assert await receive(layer, "jobs") == ["new"]
 
     asyncio.run(main())

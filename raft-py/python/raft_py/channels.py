@@ -13,29 +13,24 @@ import asyncio
 import os
 import pickle
 import re
-import time
-from functools import cached_property
+from functools import cached_property, partial
 from typing import Any, cast
 from urllib.parse import quote
 
 from raft_py._adapters.cache_entries import pickled
 from raft_py._adapters.connection import Connection, checked_prefix
 from raft_py._adapters.pubsub import LOG, Subscriber, membership_message, topic_of
+from raft_py._adapters.work_queue import WorkQueue, job_key
 from raft_py._coroutines import Mode
 from raft_py._errors import ConfigError, RaftError
 from raft_py._kv import requests
-from raft_py._kv.async_store import AsyncStore
 from raft_py._log import warn_visibly
 from raft_py._platform import now
-from raft_py._recipes.queue import AsyncQueue
-from raft_py._recipes.queue_requests import ITEMS
 
 __all__ = ["RaftChannelLayer"]
 
 # Seconds for which a consumer that leaves a group waits for the cluster.
 _DISCARD_TIMEOUT = 1.0
-# Seconds between attempts to take a job in an outage.
-_RETRY_DELAY = 0.5
 # The random end of each name that `new_channel` returns.
 _GENERATED_SUFFIX = re.compile(r"[0-9a-f]{32}$")
 
@@ -117,8 +112,7 @@ class RaftChannelLayer:
     async def send(self, channel: str, message: Any) -> None:
         """Sends a message to a work queue, or else to each event loop that has the channel."""
         if queue := self._queue_of(channel):
-            # As in channels_redis, the senders' clocks order the jobs. A counter's key would never expire.
-            key = f"{queue}{ITEMS}{time.time_ns():020}-{os.urandom(6).hex()}"
+            key = job_key(queue, cast(float, self._expiry))
             await self._store.send(requests.set_(key, pickled(message), ttl=self._expiry))
         else:
             await self._publish(topic_of("channel", channel) + pickled(message))
@@ -136,25 +130,9 @@ class RaftChannelLayer:
         if (queue := self._queue_of(channel)) is None:
             return pickle.loads(await subscriber.receive(channel))
         # The channel also gets the messages of its groups, and those that 0.12.0 sends to it.
-        taking = asyncio.ensure_future(self._take_jobs(queue, subscriber.channels[channel].messages))
-        try:
-            return pickle.loads(await subscriber.receive(channel))
-        finally:
-            taking.cancel()  # This puts back a job that it is taking.
-
-    async def _take_jobs(self, queue: str, messages: asyncio.Queue[bytes]) -> None:
-        """Moves jobs to a channel. It continues after one, which another receiver in this loop may get."""
-        jobs = AsyncQueue(cast(AsyncStore, self._store), queue)
-        has_warned = False
-        while True:
-            try:
-                messages.put_nowait(await jobs.get())
-                await asyncio.sleep(0)  # The receiver ends this task before it asks for another job.
-            except RaftError as error:  # noqa: PERF203
-                if not has_warned:
-                    warn_visibly(LOG, f"the channel layer cannot take a job, and retries: {error}")
-                has_warned = True
-                await asyncio.sleep(_RETRY_DELAY)
+        own = subscriber.channels[channel]
+        own.work_queue = own.work_queue or WorkQueue(self._store, queue, own.messages)
+        return pickle.loads(await own.work_queue.receive(partial(subscriber.receive, channel)))
 
     async def group_add(self, group: str, channel: str) -> None:
         """Adds an existing channel of any process to a group."""
@@ -207,8 +185,11 @@ class RaftChannelLayer:
 
     async def flush(self) -> None:
         """Removes the waiting jobs, and the channels and groups of this event loop."""
-        if self._expiry is not None:
-            await self._store.delete_all(self._queues)
         if subscriber := self._subscribers.pop(asyncio.get_running_loop(), None):
+            for channel in subscriber.channels.values():
+                if channel.work_queue:
+                    channel.work_queue.flush()
             subscriber.task.cancel()
             await asyncio.wait([subscriber.task])
+        if self._expiry is not None:
+            await self._store.delete_all(self._queues)

@@ -15,6 +15,7 @@ import contextvars
 import logging
 import math
 from collections import deque
+from typing import Any
 
 from raft_py._adapters.connection import Connection, escape
 from raft_py._errors import CompactedError, RaftError
@@ -43,7 +44,9 @@ class Channel:
     """The messages that a consumer has not received yet, and the topics that it has subscribed to."""
 
     def __init__(self) -> None:
-        self.messages: asyncio.Queue[bytes] = asyncio.Queue()
+        self.messages: asyncio.Queue[Any] = asyncio.Queue()
+        self.work_queue: Any = None
+        """The `WorkQueue` that adds its jobs to the messages, if the channel has one."""
         self.topics: set[bytes] = set()
         self.receivers = 0
         self.removal: asyncio.TimerHandle | None = None
@@ -90,7 +93,7 @@ class Subscriber:
             if not self._topics[topic]:
                 del self._topics[topic]
 
-    async def receive(self, name: str) -> bytes:
+    async def receive(self, name: str) -> Any:
         """Waits for the next message of a channel."""
         channel = self.channels[name]
         message = None
