@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import itertools
+import pickle
 import random
 import time
 from pathlib import Path
@@ -402,14 +403,31 @@ def test_a_job_that_no_receive_gets_returns_with_its_ttl(
 
 
 @pytest.mark.full
-def test_a_job_expires_between_two_receives(node: RaftNode, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize("is_put_back", [False, True])
+def test_a_receiver_whose_clock_is_ahead_loses_no_job(
+    node: RaftNode, monkeypatch: pytest.MonkeyPatch, is_put_back: bool
+) -> None:
     layer = RaftChannelLayer(node, expiry=3600)
 
     async def main() -> None:
-        await layer.send("jobs", "old")
+        await layer.send("jobs", "first")
+        await layer.send("jobs", "second")
+        monkeypatch.setattr(time, "time", lambda: time.time_ns() / 1e9 + 3601)
         await cancel_during_removal(layer, monkeypatch)
-        await layer.send("jobs", "new")
-        with mock.patch("time.time", return_value=time.time() + 3601):
-            assert await receive(layer, "jobs") == ["new"]
+        if not is_put_back:
+            assert await receive(layer, "jobs") == ["first"]
 
     asyncio.run(main())
+    assert asyncio.run(receive(layer, "jobs")) == ["first" if is_put_back else "second"]
+
+
+@pytest.mark.full
+def test_a_job_may_have_any_key(node: RaftNode) -> None:
+    for name in ("a", "b"):
+        node[f"channels/queues/jobs/items/{name}"] = pickle.dumps(name)
+    layer = RaftChannelLayer(node, expiry=3600)
+
+    async def main() -> list[str]:
+        return [await layer.receive("jobs") for _ in range(2)]
+
+    assert asyncio.run(asyncio.wait_for(main(), TIMEOUT)) == ["a", "b"]

@@ -112,8 +112,7 @@ class RaftChannelLayer:
     async def send(self, channel: str, message: Any) -> None:
         """Sends a message to a work queue, or else to each event loop that has the channel."""
         if queue := self._queue_of(channel):
-            key = job_key(queue, cast(float, self._expiry))
-            await self._store.send(requests.set_(key, pickled(message), ttl=self._expiry))
+            await self._store.send(requests.set_(job_key(queue), pickled(message), ttl=self._expiry))
         else:
             await self._publish(topic_of("channel", channel) + pickled(message))
 
@@ -131,7 +130,8 @@ class RaftChannelLayer:
             return pickle.loads(await subscriber.receive(channel))
         # The channel also gets the messages of its groups, and those that 0.12.0 sends to it.
         own = subscriber.channels[channel]
-        own.work_queue = own.work_queue or WorkQueue(self._store, queue, own.messages)
+        if own.work_queue is None:
+            own.work_queue = WorkQueue(self._store, queue, cast(float, self._expiry), own.messages)
         return pickle.loads(await own.work_queue.receive(partial(subscriber.receive, channel)))
 
     async def group_add(self, group: str, channel: str) -> None:

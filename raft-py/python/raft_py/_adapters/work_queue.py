@@ -31,27 +31,23 @@ _HOLD_TIME = 2.0
 _REMOVAL_TIMEOUT = 1.0
 # Seconds between attempts to take a job in an outage.
 _RETRY_DELAY = 0.5
-_MIN_TTL = 0.001
 
 
-def job_key(queue: str, expiry: float) -> str:
-    """Returns a new job's key, which ends with the time at which it expires. As in channels_redis, the
-    senders' clocks order the jobs. A counter's key would never expire."""
-    sent = time.time_ns()
-    return f"{queue}{ITEMS}{sent:020}-{os.urandom(6).hex()}-{sent // 10**6 + math.ceil(expiry * 1000)}"
+def job_key(queue: str) -> str:
+    """Returns a new job's key. As in channels_redis, the senders' clocks order the jobs. A counter's key
+    would never expire."""
+    return f"{queue}{ITEMS}{time.time_ns():020}-{os.urandom(6).hex()}"
 
 
 class _Job:
     """One that was removed from the queue."""
 
-    def __init__(self, item: KeyValue) -> None:
+    def __init__(self, item: KeyValue, expiry: float) -> None:
         self.item = item
+        self._expiry = expiry
         self.is_settled = asyncio.Event()
         self.is_held = True
         """False once it is received, dropped, or on its way back."""
-
-    def ttl(self) -> float:
-        return int(self.item.key.rpartition("-")[2]) / 1000 - time.time()
 
     def give_up(self) -> None:
         """Any thread may call this."""
@@ -62,8 +58,8 @@ class _Job:
         self.is_settled.set()
 
     def put_back(self) -> requests.Operation:
-        key, ttl = requests.Key(self.item.key), self.ttl()
-        return key.set(self.item.value, ttl=ttl) if ttl >= _MIN_TTL else key.delete()
+        """The expiry begins again. The remaining time would depend on the sender's clock."""
+        return requests.Key(self.item.key).set(self.item.value, ttl=self._expiry)
 
     def put_back_request(self) -> requests.Request[Any]:
         return requests.transact((), [self.put_back()], ())
@@ -72,10 +68,11 @@ class _Job:
 class WorkQueue:
     """The receivers of one work queue in one event loop. It adds one job at a time to `messages`."""
 
-    def __init__(self, store: Connection, name: str, messages: asyncio.Queue[Any]) -> None:
+    def __init__(self, store: Connection, name: str, expiry: float, messages: asyncio.Queue[Any]) -> None:
         self._io = AsyncIo(cast(AsyncStore, store))
         self._forget_undo: Callable[[object], None] = lambda _: None
         self._name = name
+        self._expiry = expiry
         self._messages = messages
         self._receivers = 0
         self._has_receiver = asyncio.Event()
@@ -88,8 +85,6 @@ class WorkQueue:
 
     async def receive(self, next_message: Callable[[], Awaitable[Any]]) -> Any:
         """Returns the next job, or another message of the channel."""
-        if self._job and self._job.ttl() <= 0:
-            self._job.settle()
         self._add_receiver()
         try:
             while isinstance(message := await next_message(), _Job):
@@ -156,7 +151,7 @@ class WorkQueue:
         """Removes a job, but only for a receiver that waits."""
         while not self._receivers:
             await self._has_receiver.wait()
-        job = _Job(item)
+        job = _Job(item, self._expiry)
         self._is_not_removing.clear()
         try:
             is_removed = bool(await self._io.take(deletion, job.put_back_request))
