@@ -9,6 +9,7 @@ import pytest
 from raft_py import replicated
 from raft_py._objects.codec import Codec
 from raft_py._objects.machine_host import MachineHost
+from raft_py.batteries import ReplQueue
 
 
 @dataclass
@@ -34,7 +35,7 @@ class Tag:
 
 def restored(*orders):
     host = MachineHost(Shop())
-    host.level_raised(8)
+    host.level_raised(9)
     host.machine.orders.extend(orders)
     MachineHost(other := Shop()).restore(host.snapshot())
     return other.orders
@@ -75,6 +76,7 @@ def test_a_record_in_one_is_saved_although_it_has_a_cache_and_occurs_twice():
 
 def test_a_snapshot_has_no_digest_while_it_contains_one():
     host = MachineHost(shop := Shop())
+    host.level_raised(9)
     for attributes, uncompared in [({"paid": True}, []), ({"pattern": re.compile("a")}, [[]]), ({}, [[]])]:
         shop.orders = [order(1, **attributes)]
         host.snapshot()
@@ -129,6 +131,7 @@ def test_the_cost_is_linear(shape, monkeypatch):
 
     monkeypatch.setattr(Codec, "convert", counted)
     host = MachineHost(shop := Shop())
+    host.level_raised(9)
     shop.orders = SHAPES[shape](count)
     host._snapshots.check()
     assert len(host.snapshot()) < 2000 * count
@@ -167,3 +170,50 @@ def test_deep_and_endless_values_are_omitted():
     (found,) = restored(order(1, parts=[{one}], deep=deep, endless=endless))
     assert undeclared(found) == {}
     assert [it.own for it in found.parts[0]] == [[1]]
+
+
+def test_they_are_omitted_before_cluster_version_9():
+    """0.12.0 takes them for removed fields, so an unsupported value would fail its later snapshots."""
+    host = MachineHost(shop := Shop())
+    host.level_raised(8)
+    shop.orders = [order(1, pattern=None, tags=["gift"])]
+    assert host.snapshot() == b'[[0,1,8],{"orders":[{"$Order":{"number":1,"parts":[]}}]}]'
+
+
+def test_a_restored_one_does_not_fail_a_snapshot():
+    vars(tag := Tag("a"))["cache"] = []
+    host = MachineHost(shop := Shop())
+    host.level_raised(9)
+    shop.orders = [tag]
+    host.restore(host.snapshot())
+    shop.orders *= 2
+    host.restore(host.snapshot())
+    shop.orders[0].cache.append(re.compile("a"))
+    host.restore(host.snapshot())
+    assert shop.orders == [tag, tag]
+
+
+@pytest.mark.parametrize("level", [8, 9])
+@pytest.mark.parametrize("depth", [1, 40, 110])
+def test_a_removed_field_stays_in_its_record(level, depth):
+    """The code that declares it needs it there after a rollback."""
+    record = b'{"$Order":{"number":1,"parts":[],"old":%s}}' % (b"[" * depth + b"]" * depth)
+    host = MachineHost(shop := Shop())
+    host.restore(b'[[0,1,%d],{"orders":[%s]}]' % (level, record))
+    assert record in host.snapshot()
+    shop.orders.append(shop.orders[0].old)
+    assert record in host.snapshot()
+
+
+class Backlog(ReplQueue):
+    def __init__(self):
+        super().__init__()
+        self.template = order(1, paid=True, pattern=re.compile("a"))
+
+
+@pytest.mark.parametrize("level", [8, 9])
+def test_an_unchanged_attribute_of_a_battery_keeps_them(level):
+    host = MachineHost(backlog := Backlog())
+    host.level_raised(level)
+    host.restore(host.snapshot())
+    assert undeclared(backlog.template).keys() == {"paid", "pattern"}

@@ -86,6 +86,11 @@ class ClassRegistry:
                 "stays an attribute: declare it, or raise `version`, and move or delete it in run_version"
             )
 
+    def forget_removed(self, class_name: str, name: str) -> None:
+        """Notes that a stored attribute never was a field."""
+        if (kind := self.find(class_name)) and kind in self.removed_fields:
+            self.removed_fields[kind] = tuple(it for it in self.removed_fields[kind] if it != name)
+
     def _all(self) -> Iterable[Any]:
         """Returns all candidates. Of two with the same name, the last wins."""
         for base in (base for owner in self._owners for base in reversed(owner.__mro__)):

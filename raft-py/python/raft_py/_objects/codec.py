@@ -97,12 +97,13 @@ class Codec:
     def __init__(self, classes: ClassRegistry, *, is_for_snapshots: bool = False) -> None:
         self.is_strict = False
         """Whether to refuse dataclasses with attributes that they do not declare."""
-        self.has_written_undeclared = False
-        """Whether it has encoded such an attribute, since this was last reset."""
+        self.writes_undeclared = True
+        """Whether a codec for snapshots encodes such attributes."""
+        self.written_undeclared: set[tuple[str, str]] = set()
+        """The class and name of each that it has encoded in a record, since this was last reset."""
         self.needs_layout = False
         """Whether it has met one that it can encode only within `laid_out`, since this was last reset."""
         self._inline: dict[int, dict[str, Any]] = {}
-        self._shared_fields: set[tuple[type, str]] = set()
         self.writes_folds = True
         """Whether a `datetime` or `time` is encoded with its `fold`."""
         self.reads_folds = True
@@ -157,7 +158,7 @@ class Codec:
     def laid_out(self, elements: list[Any], owners: Iterable[object]) -> Iterator[list[Any] | None]:
         """Encodes all undeclared attributes in a snapshot's elements meanwhile, instead of only the simple
         ones. Returns the table that the snapshot must then contain (`undeclared_attributes.py`)."""
-        layout = Layout(self.convert, self._attributes_to_lay_out, self._classes.removed_fields)
+        layout = Layout(self.convert, self._extra_attributes)
         table = layout.arrange(elements, owners)
         self._inline = layout.inline
         try:
@@ -165,21 +166,16 @@ class Codec:
         finally:
             self._inline = {}
 
-    def note_shared(self, find_attributes: Callable[[], set[tuple[type, str]]]) -> None:
-        """Notes the attributes in which a snapshot has shared references. A removed field among them is still
-        encoded like a declared one, so that the code which declares it finds it after a rollback."""
-        if removed := self._classes.removed_fields:
-            self._shared_fields |= {it for it in find_attributes() if it[1] in removed.get(it[0], ())}
-
-    def _attributes_to_lay_out(self, value: Any) -> dict[str, Any]:
-        attributes = self._extra_attributes(value).items()
-        return {name: it for name, it in attributes if (type(value), name) not in self._shared_fields}
+    def note_undeclared(self, attributes: Iterable[tuple[str, str]]) -> None:
+        """Takes the `written_undeclared` of a decoded snapshot. Those are not removed fields."""
+        for class_name, name in attributes:
+            self._classes.forget_removed(class_name, name)
 
     def _extra_attributes(self, value: Any) -> dict[str, Any]:
-        """Returns a record's undeclared attributes and removed fields. A snapshot replaces no method."""
+        """Returns a record's undeclared attributes, without removed fields. A snapshot replaces no method."""
         kind: Any = type(value)
         undeclared = undeclared_attributes(value) if dataclasses.is_dataclass(kind) else ()
-        if not (names := {*self._classes.removed_fields.get(kind, ()), *undeclared}):
+        if not (names := set(undeclared).difference(self._classes.removed_fields.get(kind, ()))):
             return {}
         attributes = sorted(vars(value).items())
         return {
@@ -189,14 +185,12 @@ class Codec:
     def _inline_attributes(self, record: Any) -> dict[str, Any]:
         kept = {}
         for name, value in self._extra_attributes(record).items():
-            if (type(record), name) in self._shared_fields:
-                kept[name] = value
-            elif not is_simple(value):
+            if not is_simple(value):
                 self.needs_layout = self.needs_layout or self.supports_type(type(value))
             elif type(value) in SCALAR_TYPES or self.try_encode(value):
                 kept[name] = value
         kept |= self._inline.get(id(record), {})
-        self.has_written_undeclared |= bool(kept)
+        self.written_undeclared.update((type(record).__name__, name) for name in kept)
         return dict(sorted(kept.items()))
 
     def _convert_abridged(self, abridged: Abridged) -> Conversion:
@@ -256,7 +250,9 @@ class Codec:
             content = model_state(value) if is_model else {name: getattr(value, name) for name in fields}
             if not ((removed or undeclared) and self._is_for_snapshots):
                 return tag, content, not is_frozen, fields
-            kept = self._inline_attributes(value)
+            kept = {name: vars(value)[name] for name in removed if name in vars(value)}
+            if undeclared and self.writes_undeclared:
+                kept |= self._inline_attributes(value)
             return tag, content | kept, not is_frozen, fields | dict.fromkeys(kept, ())
 
         return convert_record
@@ -281,10 +277,10 @@ class Codec:
         """Names an attribute that is not always encoded. Programs may use some as caches."""
         why = (
             f"the attribute {attribute}, which the dataclass {kind.__name__} does not declare. Arguments "
-            "and results lack it. So do snapshots, if its value has an unsupported part, or over 100 or "
-            "endless levels of items and fields, and sometimes if the record is in a set or a key: declare "
-            "it as a field with a default value, or as a functools.cached_property if it can be computed "
-            "again"
+            "and results lack it. So do snapshots before cluster version 9, or if its value has an "
+            "unsupported part, or over 100 or endless levels of items and fields, and sometimes if the "
+            "record is in a set or a key: declare it as a field with a default value, or as a "
+            "functools.cached_property if it can be computed again"
         )
         if self.is_strict:
             raise TypeError(f"has {why}")

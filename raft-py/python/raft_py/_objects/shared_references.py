@@ -9,7 +9,6 @@ gains fields. The native encoder finds them.
 from __future__ import annotations
 
 import contextlib
-import itertools
 from collections import deque
 from typing import Any
 
@@ -24,19 +23,6 @@ def restore_shared(state: list[Any], shared: list[list[Any]]) -> None:
             for step in first_path:
                 target = _child(target, step)
             _replace(state, path, target)
-
-
-def attributes_in(state: list[Any], shared: list[list[Any]]) -> set[tuple[type, str]]:
-    """Returns the class and name of each attribute on the paths of shared references."""
-    found: set[tuple[type, str]] = set()
-    for path in itertools.chain.from_iterable(shared):
-        with contextlib.suppress(KeyError):
-            parent = state
-            for step in path:
-                if not isinstance(parent, (dict, *_SEQUENCES)):
-                    found.add((type(parent), step))
-                parent = _child(parent, step)
-    return found
 
 
 def _child(parent: Any, step: Any) -> Any:

@@ -6,6 +6,7 @@ The extras exist only if an object has some, and the deleted names if there are 
 So the last element is the deleted names, as in stored snapshots. With shared references, that list
 is the value of `"state"` in an object that also has `"shared"` (`shared_references.py`).
 The last element can also have a table of undeclared attributes (`undeclared_attributes.py`).
+If records contain some, the object also lists them as `"undeclared"`, which tells them from removed fields.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ from raft_py._log import warn_visibly_once
 from raft_py._objects.codec import Codec
 from raft_py._objects.collections_codec import unshared_in
 from raft_py._objects.object_state import CheckValue, ObjectState, Values
-from raft_py._objects.shared_references import attributes_in, restore_shared
+from raft_py._objects.shared_references import restore_shared
 from raft_py._objects.undeclared_attributes import TABLE
 
 T = TypeVar("T")
@@ -47,6 +48,8 @@ class Snapshots:
         self.is_large = False
         """Whether the state was above the budget when it was last encoded."""
         self._omits_values = False
+        self.keeps_undeclared = True
+        """Whether snapshots get the attributes that a dataclass does not declare."""
         # At the start, only references from the state count: a restart detaches those of the program anyway.
         self.guard_defaultdicts(functools.cache(lambda: unshared_in(parts)))
         self.initial = b"".join(self.encode(b"0", with_references=True))
@@ -137,9 +140,14 @@ class Snapshots:
 
     def _encode(self, head: bytes, with_references: bool, values: Mapping[str, Values]) -> Pieces:
         codec = self._codec
-        codec.needs_layout = codec.has_written_undeclared = False
+        codec.needs_layout = False
+        codec.written_undeclared = set()
         elements = self._elements(values)
-        pieces = self._write(head, with_references, elements)
+        codec.writes_undeclared = self.keeps_undeclared
+        try:
+            pieces = self._write(head, with_references, elements)
+        finally:
+            codec.writes_undeclared = True  # `AddedAttributes` compares encodings across cluster versions.
         table = None
         if codec.needs_layout:
             with codec.laid_out([value for value, _ in elements], self._parts.values()) as table:
@@ -148,7 +156,7 @@ class Snapshots:
                     elements.append(({**deleted, TABLE: table}, name))
                 pieces = self._write(head, with_references, elements)
         has_added = any(it.extras and not self._states[on].has_extras for on, it in values.items())
-        self._is_compared = not (has_added or table or codec.has_written_undeclared)
+        self._is_compared = not (has_added or table or codec.written_undeclared)
         return pieces
 
     def _write(self, head: bytes, with_references: bool, elements: list[tuple[Any, str]]) -> Pieces:
@@ -157,17 +165,20 @@ class Snapshots:
         for value, name in elements:
             pieces += b",", self._codec.encode(value, name, is_state=True, references=references)
         pieces.append(b"]")
-        if not references:
+        undeclared = sorted(map(list, self._codec.written_undeclared))
+        if not (references or undeclared):
             return pieces
-        pairs = [references.pair(number) for number in range(len(references))]
+        pairs = [references.pair(number) for number in range(len(references))] if references else []
         shared = self._codec.encode(pairs, f"the state of {self._name}", is_state=True)
-        return [_STATE_KEY, *pieces, b',"shared":', shared, b"}"]
+        end = b',"undeclared":%s}' % self._codec.encode(undeclared, "the names") if undeclared else b"}"
+        return [_STATE_KEY, *pieces, b',"shared":', shared, end]
 
     def _decode(self, snapshot: bytes) -> tuple[Any, list[Values]]:
         decoded = self._codec.decode(snapshot, is_state=True)
-        (head, *elements), shared = decoded.values() if isinstance(decoded, dict) else (decoded, [])
-        restore_shared(elements, shared)
-        self._codec.note_shared(lambda: attributes_in(elements, shared))
+        whole = decoded if isinstance(decoded, dict) else {"state": decoded, "shared": []}
+        head, *elements = whole["state"]
+        restore_shared(elements, whole["shared"])
+        self._codec.note_undeclared(whole.get("undeclared", ()))
         trailer: list[dict[str, Any]] = [{}, {}, *elements[len(self._states) :]]
         extras, deleted = trailer[-2:]
         if TABLE in deleted:
@@ -178,8 +189,8 @@ class Snapshots:
 
     def restore(self, snapshot: bytes, *, keeps_unchanged: bool) -> list[int]:
         """Replaces the state. Returns the head: the log index, the version, and any cluster version."""
-        head, stored = self._decode(snapshot)
         _, initial = self._decode(self.initial)
+        head, stored = self._decode(snapshot)  # Last, because it decides which attributes are removed fields.
         numbers: list[int] = head if isinstance(head, list) else [head, 1]
         for state, values, first in zip(self._states.values(), stored, initial):
             if keeps_unchanged:

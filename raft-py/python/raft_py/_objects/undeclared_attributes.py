@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import math
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
@@ -19,8 +19,11 @@ from enum import Enum
 from typing import Any
 from uuid import UUID
 
+UNDECLARED_LEVEL = 9
+"""The cluster version from which snapshots have them. 0.12.0 would take them for removed fields, whose
+unsupported values fail a snapshot."""
 TABLE = "[undeclared attributes]"
-"""The key of `[values, links]` in the last element of a snapshot. 0.12.0 ignores it."""
+"""The key of `[values, links]` in the last element of a snapshot."""
 _MAX_HEIGHT = 100
 """A value with more levels of items and declared fields is omitted."""
 _MAX_INLINE_DEPTH = 32
@@ -77,19 +80,13 @@ class _Place:
 
 class Layout:
     """The places of the undeclared attributes that are not simple, in one snapshot. `convert` is the codec's,
-    `attributes_of` returns those of a value, and `removed` has the fields that each class has lost."""
+    and `attributes_of` returns those of a value."""
 
-    def __init__(
-        self,
-        convert: Callable[[Any], Any],
-        attributes_of: Callable[[Any], dict[str, Any]],
-        removed: Mapping[type, tuple[str, ...]],
-    ) -> None:
+    def __init__(self, convert: Callable[[Any], Any], attributes_of: Callable[[Any], dict[str, Any]]) -> None:
         self.inline: dict[int, dict[str, Any]] = {}
         """What each record contains itself, by its ID."""
         self._convert = convert
         self._attributes_of = attributes_of
-        self._removed = removed
         self._values: list[Any] = []
         self._links: list[tuple[_Place, _Place]] = []
         self._table = _Place(_Place(_Place(None, -1), TABLE), 0)
@@ -141,14 +138,13 @@ class Layout:
     def _place_attribute(self, record: Any, name: str, value: Any) -> None:
         place = _Place(self._places[id(record)][0], name)
         target = self._places[id(value)][0] if id(value) in self._places else None
-        is_removed = name in self._removed.get(type(record), ())
         if target is not None and not place.has_path:
             return
         if target is None or not target.has_path:
             if (height := self._height(value)) > _MAX_HEIGHT:
                 return
             ancestry = place.ancestry()
-            is_copied = place.has_path and not is_removed and any(it.is_repeated for it in ancestry)
+            is_copied = place.has_path and any(it.is_repeated for it in ancestry)
             target = _Place(self._table, len(self._values)) if place.has_path else place
             repeats = self._repeats
             abridged = self._abridge(value, target)
