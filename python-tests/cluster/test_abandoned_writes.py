@@ -6,8 +6,10 @@ One node runs in the test's process, so that it has both remote and embedded cal
 import asyncio
 import base64
 import json
+import signal
 import struct
 import sys
+import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, suppress
@@ -20,7 +22,7 @@ from raft_harness.disk_faults import FaultyDiskCluster, FaultyDiskNode
 from raft_harness.etcd_api import DATA, END_STREAM, RST_STREAM, GrpcConnection, b64, encode
 from raft_harness.large_writes import LARGE_VALUE, fill_until_delayed, fill_until_rejected, make_leader
 from raft_harness.python_binding import environment
-from raft_py import AsyncRaftClient, RaftNode, call_async, latest
+from raft_py import AsyncRaftClient, RaftClient, RaftNode, call_async, latest
 from raft_py.batteries import ReplDict
 
 # The callers' own timeout, which the node does not know.
@@ -207,6 +209,25 @@ def test_a_node_without_a_leader_sends_only_the_writes_whose_callers_wait(target
             other.start()
         assert waiting.getresponse().status == 200
     assert stored_values(target) == {}
+
+
+@pytest.mark.full
+def test_a_blocking_call_that_ctrl_c_interrupts_is_dropped(target):
+    others = target.node.cluster.others(target.node)
+    previous = signal.signal(signal.SIGINT, signal.default_int_handler)
+    target.stack.callback(signal.signal, signal.SIGINT, previous)
+    with RaftClient([target.node.address], timeout=TIMEOUT) as client:
+        client.set("setup", 1)
+        for other in others:
+            other.kill()
+        target.node.wait_without_leader()
+        threading.Timer(GIVE_UP_AFTER, signal.raise_signal, [signal.SIGINT]).start()
+        with pytest.raises(KeyboardInterrupt):
+            client.set("interrupted", 1)
+        for other in others:
+            other.start()
+        target.embedded.set("next", 1)
+        assert target.embedded.get("interrupted") is None
 
 
 @pytest.mark.full

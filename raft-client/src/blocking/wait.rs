@@ -186,11 +186,26 @@ impl Waiter {
         work: impl Future<Output = Result<T, Failure>>,
     ) -> Result<T, Failure> {
         // Each function that took the future by value would copy it on the stack, of which musl has 128 KiB.
-        let mut work = pin!(work);
         let mut result = None;
-        let store_result = poll_fn(|context| work.as_mut().poll(context).map(|done| result = Some(done)));
-        self.run(call, pin!(store_result))?;
+        let waited = {
+            let mut work = pin!(work);
+            let store_result = poll_fn(|context| work.as_mut().poll(context).map(|done| result = Some(done)));
+            self.run(call, pin!(store_result))
+        };
+        waited.inspect_err(|failure| self.close_abandoned_connection(failure))?;
         result.expect("the future has completed")
+    }
+
+    /// Lets the connection of an interrupted call close, so that its node drops the write. Otherwise that
+    /// would happen only during the next call, because the runtime does not run between calls.
+    fn close_abandoned_connection(&self, failure: &Failure) {
+        if failure.code == FailureCode::Interrupted
+            && self.concurrent.is_some()
+            && let (Ok(mode), Some(runtime)) = (BlockingMode::here(), &self.runtime)
+        {
+            // Ignore the error: the call has failed already.
+            let _ = mode.block_on(runtime, yield_now());
+        }
     }
 
     /// Runs a future to its end. This is not generic, because every blocking method would get its own copy.
