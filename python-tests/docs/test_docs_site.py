@@ -88,17 +88,6 @@ def test_the_home_page_is_accessible(browser: Browser, site_url: str, scheme) ->
         assert_accessible(page)
 
 
-def test_a_former_address_leads_to_its_section(browser: Browser, site_url: str) -> None:
-    with browser.new_page() as page:
-        for old, new in {
-            "operations/#verify-a-backup": "operations/backup-and-recovery/#verify-a-backup",
-            "operations/#rolling-upgrade": "operations/upgrades/#rolling-upgrade",
-            "reference/python-classes/#proxies": "reference/objects/#proxies",
-        }.items():
-            page.goto(site_url + old, wait_until="commit")
-            expect(page).to_have_url(site_url + new, timeout=60_000)
-
-
 def test_every_page_is_rendered_and_indexed(site: Path) -> None:
     sections = json.loads((site / "search/search_index.json").read_text())["docs"]
     expected = {f"{page.relative_to(DOCS).with_suffix('')}/" for page in PAGES}

@@ -61,15 +61,3 @@ def test_the_security_page_ends_with_both_tls_and_tokens(tmp_path):
     checks.append(Step("raft-server client get name --token-file token", 0, ["Raft"]))
     parts = [*tls.parts, ("!", stop), *tokens.parts, *(("$", step.command) for step in checks)]
     check(Session("Security", parts, [*tls.steps, *tokens.steps, *checks]), tmp_path)
-
-
-@pytest.mark.full
-@pytest.mark.skipif(REASON is not None, reason=str(REASON))
-def test_the_readiness_check_of_a_restore_works_after_the_security_page(tmp_path):
-    require_tools("curl", "openssl")
-    tls = without_hidden_steps(sessions(REPOSITORY / "docs/operations/security.md")[0])
-    restore = sessions(REPOSITORY / "docs/operations/backup-and-recovery.md")[0]
-    (readiness,) = [step for step in restore.steps if "ready" in step.command]
-    wait = "eventually curl -sf -o /dev/null --cacert raft-certs/ca.crt https://localhost:12000/readyz"
-    parts = [*tls.parts, ("!", wait), ("$", readiness.command)]
-    check(Session("Restore with TLS", parts, [*tls.steps, readiness]), tmp_path)

@@ -318,7 +318,7 @@ def test_a_log_level_counts_from_when_it_is_set(caplog: pytest.LogCaptureFixture
             return any(record.levelno == logging.DEBUG for record in caplog.records)
 
         assert not is_heard()
-        with caplog.at_level(logging.DEBUG, "raft_py.endpoints"):
+        with caplog.at_level(logging.DEBUG, "raft_py.server.endpoints"):
             eventually(is_heard, "the level counts, of a logger below raft_py too")
 
 

@@ -180,8 +180,7 @@ def test_a_rollback_past_an_added_object(settings, cleanup, is_compacted: bool) 
 def test_a_restored_directory_with_the_usual_peers(settings, cleanup) -> None:
     add_coupons(settings, is_compacted=True)
     settings["peers"]["b"] = f"127.0.0.1:{free_ports(1)[0]}"
-    results = start_together(settings, ["visits", "coupons"], cleanup)
-    assert any("was restored from a backup" in it for it in results)
+    assert start_together(settings, ["visits", "coupons"], cleanup) == ["started"] * 4
 
 
 @pytest.mark.full
