@@ -225,13 +225,16 @@ impl Consensus {
         if self.ignores_reports_of(from, is_member) {
             return;
         }
+        // Until a server has read its snapshot, it takes its peer list for the members. If it has been alone,
+        // a record of those peers would count as having had them, and it would never add them.
+        let may_have_been_alone = !self.knows_configuration() && self.acquaintances().next().is_none();
         for (id, disk) in disks.iter() {
             if *id == self.id {
                 let is_own = disk.incarnation == self.incarnation;
                 if is_own && (disk.rolled_back || self.disks.own.lacks(&disk.run)) {
                     self.handle_disk_rollback(from, level);
                 }
-            } else if is_member {
+            } else if is_member && !may_have_been_alone {
                 self.note_disk(id, *disk);
             }
         }
