@@ -53,8 +53,10 @@ impl DisconnectFlag {
 }
 
 /// Sets a flag when it is dropped, for work that outlives its request.
+#[cfg(feature = "etcd")]
 pub(crate) struct DisconnectOnDrop(pub(crate) DisconnectFlag);
 
+#[cfg(feature = "etcd")]
 impl Drop for DisconnectOnDrop {
     fn drop(&mut self) {
         self.0.set(true);
