@@ -1,6 +1,7 @@
 //! Mixed-version clusters: servers may run different releases, and be upgraded or downgraded whenever they
 //! start.
 
+use raft_core::entry::Payload;
 use raft_core::replica::Event;
 use raft_core::types::{Level, NodeId};
 
@@ -97,7 +98,12 @@ impl World {
     /// it.
     pub(super) fn check_raise(&self, at: usize, level: Level) {
         let leader = &self.nodes[at];
-        let members = leader.replica.as_ref().expect("it leads").consensus().configuration();
+        let consensus = leader.replica.as_ref().expect("it leads").consensus();
+        let log = consensus.log();
+        let entries = log.range(log.first_index()..=log.last_index());
+        let raise = entries.filter(|entry| matches!(entry.payload, Payload::Level(_))).last();
+        // The same step may add a member after the raise.
+        let (_, members) = consensus.configuration_at(raise.expect("it has appended the entry").index);
         let others = self.nodes.iter().filter(|node| node.at != at && members.contains(&node.id));
         let unasked: Vec<&NodeId> = others
             .filter(|node| leader.reported_levels.get(&node.at).is_none_or(|reported| *reported < level))
