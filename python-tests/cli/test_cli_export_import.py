@@ -5,6 +5,7 @@ import random
 import re
 import subprocess
 import time
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
 from pathlib import Path
 
@@ -57,6 +58,63 @@ def test_ttls_consuls_format_and_an_empty_export(client_cli: Cli) -> None:
     assert client_cli.ok("get", "folder/") == ""
     (record,) = client_cli.json("export", "t")
     assert 400_000 < record["ttl_ms"] <= 600_000
+
+
+def test_if_absent_and_a_dry_run_leave_existing_keys_alone(client_cli: Cli) -> None:
+    client_cli.ok("set", "a", "newer", "--ttl", "600")
+    before, records = client_cli.json("get", "--all"), json.dumps(RECORDS)
+    done = client_cli.run("import", "-", "--dry-run", stdin=records)
+    assert (done.code, done.out) == (0, "would import 3 keys: 1 changed, 2 new, 0 unchanged\n")
+    assert "would remove the existing lease of 1 key" in done.err
+    planned = client_cli.ok("import", "-", "--dry-run", "--if-absent", stdin=records)
+    assert planned == "would import 2 keys, and skip 1 that exists\n"
+    assert client_cli.json("get", "--all") == before
+
+    imported = client_cli.ok("import", "-", "--if-absent", stdin=records)
+    assert imported == "imported 2 keys, skipped 1 that exists\n"
+    assert client_cli.json("get", "--all")["items"][0] == before["items"][0]
+    assert client_cli.json("export")[1:] == RECORDS[1:]
+    again = json.loads(client_cli.ok("import", "-", "--if-absent", "-o", "json", stdin=records))
+    assert (again["count"], again["skipped"]) == (0, 3)
+
+
+@pytest.mark.full
+def test_if_absent_never_overwrites_a_concurrent_write(client_cli: Cli) -> None:
+    keys = [f"k/{n:04}" for n in range(4000)]
+    records = json.dumps([{"key": key, "value": "old"} for key in keys])
+    written = set()
+    with ThreadPoolExecutor() as pool, RaftClient([client_cli.node.address], timeout=TIMEOUT) as python:
+        running = pool.submit(client_cli.ok, "import", "-", "--if-absent", "-o", "json", stdin=records)
+        for key in random.Random(seed()).sample(keys, len(keys)):
+            python[key] = "new"
+            written.add(key)
+            if running.done():
+                break
+    rows = client_cli.json("get", "--all")["items"]
+    assert {row["key"]: row["value"] for row in rows} == {k: "new" if k in written else "old" for k in keys}
+    first = sum(row["version"] == 1 for row in rows if row["key"] in written)
+    assert json.loads(running.result())["skipped"] == first
+
+
+@pytest.mark.full
+def test_if_absent_stays_within_the_limits_of_a_node(make_cluster) -> None:
+    arguments = ["--ephemeral", "--max-value-bytes=1024", "--max-store-mib=1"]
+    cli = Cli(make_cluster(1, arguments=arguments).start()[0])
+    # Conditions double the size of these requests.
+    small = [{"key": f"{n:0500}", "value": 1} for n in range(1200)]
+    cli.ok("import", "-", "--if-absent", stdin=json.dumps(small))
+    large = json.dumps([record | {"value": "x" * 1000} for record in small])
+    assert "--max-store-mib" in cli.run("import", "-", "--dry-run", stdin=large).one_line_error()
+    assert cli.ok("import", "-", "--if-absent", stdin=large) == "imported 0 keys, skipped 1200 that exist\n"
+    assert cli.json("export") == small
+
+
+@pytest.mark.full
+def test_importing_a_backup_names_the_command_that_reads_it(client_cli: Cli, tmp_path: Path) -> None:
+    assert raft_server("backup", "--endpoints", client_cli.node.address, "-o", tmp_path / "backup").code == 0
+    assert (
+        "client export --from-backup FILE" in client_cli.run("import", tmp_path / "backup").one_line_error()
+    )
 
 
 @pytest.mark.full

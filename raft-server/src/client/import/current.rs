@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use raft_node::Failure;
-use raft_node::store::{KeyValue, LeaseId, Op, OperationResult, Store, Txn, Value};
+use raft_node::store::{KeyValue, LeaseId, Op, OperationResult, Range, Store, Txn, Value};
 
 use super::records::Record;
 use super::{BATCH_BYTES, OPERATION_BYTES};
@@ -40,8 +40,12 @@ fn is_same(stored: &Value, given: &Value) -> bool {
     }
 }
 
-/// Returns the key of each record, or `None` if it is not set.
-pub(super) async fn read(store: &Store, records: &[Record]) -> Result<Vec<Option<CurrentKey>>, Failure> {
+/// Returns the key of each record, or `None` if it is not set. Without `with_values`, only its lease is known.
+pub(super) async fn read(
+    store: &Store,
+    records: &[Record],
+    with_values: bool,
+) -> Result<Vec<Option<CurrentKey>>, Failure> {
     let mut current = vec![None; records.len()];
     let mut pending: VecDeque<usize> = (0..records.len()).collect();
     let mut max_bytes = BATCH_BYTES;
@@ -57,7 +61,8 @@ pub(super) async fn read(store: &Store, records: &[Record]) -> Result<Vec<Option
         }
         let count = fitting.max(1);
         let batch: Vec<usize> = pending.drain(..count).collect();
-        let reads = batch.iter().map(|index| Op::get(&records[*index].key[..]));
+        let ranges = batch.iter().map(|index| Range::new(&records[*index].key[..]));
+        let reads = ranges.map(|range| Op::get(if with_values { range } else { range.keys_only() }));
         let results = match store.txn(reads.fold(Txn::new(), Txn::then)).await {
             // The values are too large for one result, or the node's limit on requests is below the default.
             Err(failure) if failure.code == raft_node::FailureCode::TooLarge && count > 1 => {

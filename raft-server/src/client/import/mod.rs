@@ -10,11 +10,11 @@ use std::path::Path;
 
 use raft_node::client::Client;
 use raft_node::core::kv::KEY_OVERHEAD;
+use raft_node::core::snapshot::{Reader, SnapshotError};
+use raft_node::machine::Bytes;
 use raft_node::store::{Consistency, Store, Txn};
-use serde_json::json;
 
-use super::args::OutputFormat;
-use super::format;
+use super::args::{ImportArgs, OutputFormat};
 use super::stdio::{print, read_document_checked};
 use crate::failure::Failure;
 use crate::progress::Progress;
@@ -28,43 +28,69 @@ const BATCH_BYTES: usize = 1 << 20;
 const OPERATION_BYTES: usize = 64;
 
 /// Imports a file. A file that fits in one transaction is imported atomically.
-pub(super) async fn run(client: &Client, file: &Path, output: OutputFormat) -> Result<(), Failure> {
+pub(super) async fn run(client: &Client, args: &ImportArgs, output: OutputFormat) -> Result<(), Failure> {
     let store = &client.store().with_consistency(Consistency::Linearizable);
     let unchanged = |failure: Failure| failure.with_note("nothing was imported");
-    let mut sizes = SizeCheck::default();
-    let text = read_document_checked(file, |chunk| sizes.check(chunk)).map_err(unchanged)?;
-    let records = records::parse(&text).map_err(Failure::usage).map_err(unchanged)?;
-    drop(text);
-    let total = records.len();
+    let records = read_records(&args.file).map_err(unchanged)?;
     let mut progress = Progress::new();
     // The quota comes first: in a nearly full store, validation would split the file into tiny batches.
-    check_quota(client, store, &records).await.map_err(unchanged)?;
+    check_quota(client, store, &records, args.if_absent).await.map_err(unchanged)?;
     let batches = validate(store, &records, &mut progress).await.map_err(unchanged)?;
     let mut summary = Summary::default();
-    let written = write_all(store, &batches, total, &mut summary, progress).await;
-    summary.report();
+    let written = write_all(store, &batches, args, &mut summary, progress).await;
+    summary.report(args.dry_run);
     written?;
-    let text = format!("imported {}", format::key_count(total as u64));
-    let json = json!({ "success": true, "count": total, "unchanged": summary.unchanged });
-    print(&format::either(output, text, json))
+    print(&summary.result(records.len(), args, output))
+}
+
+fn read_records(file: &Path) -> Result<Vec<Record>, Failure> {
+    let mut sizes = SizeCheck::default();
+    let mut is_first = true;
+    let text = read_document_checked(file, |chunk| {
+        if is_first && is_backup(chunk) {
+            return Err("this is a backup: to read its keys, use client export --from-backup FILE".to_owned());
+        }
+        is_first = false;
+        sizes.check(chunk)
+    })?;
+    records::parse(&text).map_err(Failure::usage)
+}
+
+fn is_backup(start: &[u8]) -> bool {
+    let mut reader = Reader::new(String::new());
+    reader.feed(Bytes::copy_from_slice(start));
+    !matches!(reader.header(), Ok(None) | Err(SnapshotError::Damaged { .. }))
 }
 
 async fn write_all<'a>(
     store: &Store,
     batches: &[&'a [Record]],
-    total: usize,
+    args: &ImportArgs,
     summary: &mut Summary<'a>,
     mut progress: Progress,
 ) -> Result<(), Failure> {
+    let total: usize = batches.iter().map(|batch| batch.len()).sum();
+    let verb = if args.dry_run { "compared" } else { "imported" };
     let mut done = 0;
-    for batch in batches {
-        let written = writer::write(store, batch).await.map_err(|failure| {
+    let mut pending: Vec<_> = batches.iter().rev().copied().collect();
+    while let Some(batch) = pending.pop() {
+        let written = match args {
+            ImportArgs { dry_run: true, .. } => writer::preview(store, batch, args.if_absent).await.map(Some),
+            ImportArgs { if_absent: true, .. } => writer::write_absent(store, batch).await,
+            _ => writer::write(store, batch).await.map(Some),
+        };
+        let written = written.map_err(|failure| {
             let advice = if failure.code.is_transient() { ": run the command again" } else { "" };
-            Failure::from(failure).with_note(format!("{done} of {total} keys were imported before{advice}"))
+            Failure::from(failure).with_note(format!("{done} of {total} keys were {verb} before{advice}"))
         })?;
+        let Some(written) = written else {
+            let (first, second) = batch.split_at(batch.len() / 2);
+            pending.extend([second, first]);
+            continue;
+        };
         summary.add(written);
         done += batch.len();
-        progress.show(format_args!("imported {done} of {total} keys"));
+        progress.show(format_args!("{verb} {done} of {total} keys"));
     }
     Ok(())
 }
@@ -106,7 +132,12 @@ async fn validate<'a>(
 
 /// Checks that all records together fit in the store. If the quota or the keys cannot be read, the validation
 /// or the writes report why.
-async fn check_quota(client: &Client, store: &Store, records: &[Record]) -> Result<(), Failure> {
+async fn check_quota(
+    client: &Client,
+    store: &Store,
+    records: &[Record],
+    if_absent: bool,
+) -> Result<(), Failure> {
     let Some(quota) = client.quota().await.map_err(raft_node::Failure::from)? else { return Ok(()) };
     let excess = |max: Option<usize>, used, added: usize| {
         max.map_or(0, |max| added.saturating_sub(max.saturating_sub(used)))
@@ -116,15 +147,16 @@ async fn check_quota(client: &Client, store: &Store, records: &[Record]) -> Resu
     if keys + bytes == 0 {
         return Ok(());
     }
-    let current = match current::read(store, records).await {
+    let current = match current::read(store, records, !if_absent).await {
         Err(failure) if !failure.code.is_transient() => return Ok(()),
         current => current?,
     };
-    // Existing keys are replaced.
+    // Existing keys are replaced or skipped.
     for (record, old) in records.iter().zip(current) {
         let Some(old) = old else { continue };
         keys = keys.saturating_sub(1);
-        bytes = bytes.saturating_sub(record.key.len() + old.value_bytes + KEY_OVERHEAD as usize);
+        let value_bytes = if if_absent { record.value.len() } else { old.value_bytes };
+        bytes = bytes.saturating_sub(record.key.len() + value_bytes + KEY_OVERHEAD as usize);
     }
     match (keys, bytes) {
         (0, 0) => Ok(()),

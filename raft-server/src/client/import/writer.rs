@@ -14,12 +14,25 @@ const MAX_ATTEMPTS: usize = 8;
 /// Later attempts also write the unchanged records, so that they need no conditions.
 const CONDITIONAL_ATTEMPTS: usize = 4;
 
+/// What becomes of a record whose key exists.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Existing {
+    /// It is skipped. The transaction fails if a key that it sets exists.
+    Skip,
+    /// It is written if it differs. The transaction fails if the value of an unchanged key has changed.
+    WriteIfDifferent,
+    /// It is written, so the transaction has no conditions.
+    Write,
+}
+
 /// Writes a batch atomically.
 pub(super) async fn write<'a>(store: &Store, batch: &'a [Record]) -> Result<Summary<'a>, Failure> {
     let mut attempt = 0;
     loop {
         attempt += 1;
-        let (txn, summary) = plan(store, batch, attempt <= CONDITIONAL_ATTEMPTS).await?;
+        let existing =
+            if attempt <= CONDITIONAL_ATTEMPTS { Existing::WriteIfDifferent } else { Existing::Write };
+        let (txn, summary) = plan(store, batch, existing).await?;
         match store.txn(txn).await {
             Ok(response) if response.succeeded => return Ok(summary),
             Ok(_) => {}
@@ -29,11 +42,51 @@ pub(super) async fn write<'a>(store: &Store, batch: &'a [Record]) -> Result<Summ
     }
 }
 
-/// Compares a batch with the store. With `may_skip`, an unchanged record becomes a condition.
-async fn plan<'a>(store: &Store, batch: &'a [Record], may_skip: bool) -> Result<(Txn, Summary<'a>), Failure> {
+/// Atomically sets the keys of a batch that do not exist.
+///
+/// Returns `None` if the batch must be split: another client has created one of its keys meanwhile, or the
+/// conditions make it too large. Smaller batches finish however often others write.
+pub(super) async fn write_absent<'a>(
+    store: &Store,
+    batch: &'a [Record],
+) -> Result<Option<Summary<'a>>, Failure> {
+    let (txn, summary) = plan(store, batch, Existing::Skip).await?;
+    if summary.created == 0 {
+        return Ok(Some(summary));
+    }
+    match store.txn(txn).await {
+        Ok(response) if response.succeeded => Ok(Some(summary)),
+        Ok(_) if batch.len() == 1 => Ok(Some(Summary { skipped: 1, ..Summary::default() })),
+        Ok(_) => Ok(None),
+        Err(failure) if failure.code == FailureCode::TooLarge && batch.len() > 1 => Ok(None),
+        Err(failure) => Err(failure),
+    }
+}
+
+/// Returns what writing a batch would do now.
+pub(super) async fn preview<'a>(
+    store: &Store,
+    batch: &'a [Record],
+    if_absent: bool,
+) -> Result<Summary<'a>, Failure> {
+    let existing = if if_absent { Existing::Skip } else { Existing::WriteIfDifferent };
+    Ok(plan(store, batch, existing).await?.1)
+}
+
+/// Compares a batch with the store.
+async fn plan<'a>(
+    store: &Store,
+    batch: &'a [Record],
+    existing: Existing,
+) -> Result<(Txn, Summary<'a>), Failure> {
     let mut txn = Txn::new();
     let mut summary = Summary::default();
-    for (record, current) in batch.iter().zip(current::read(store, batch).await?) {
+    let current_keys = current::read(store, batch, existing != Existing::Skip).await?;
+    for (record, current) in batch.iter().zip(current_keys) {
+        if existing == Existing::Skip && current.is_some() {
+            summary.skipped += 1;
+            continue;
+        }
         let lease = current.and_then(|current| current.lease);
         // Such a key would look like a holder, although nobody renews it.
         if record.lease != lease && record.lease.is_some_and(|exported| is_lock(record, exported)) {
@@ -53,7 +106,10 @@ async fn plan<'a>(store: &Store, batch: &'a [Record], may_skip: bool) -> Result<
             }
         }
         let Record { key, value, .. } = record;
-        txn = if may_skip && is_unchanged {
+        if existing == Existing::Skip {
+            txn = txn.when(Compare::absent(&key[..]));
+        }
+        txn = if existing == Existing::WriteIfDifferent && is_unchanged {
             txn.when(Compare::value(&key[..], Comparison::Equal, value.clone()))
         } else if let Some(lease) = kept {
             txn.then(Op::set_with_lease(key, value.clone(), lease))
