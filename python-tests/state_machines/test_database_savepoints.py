@@ -1,0 +1,90 @@
+"""The first command of a transaction has no savepoint. Its outcome does not depend on that."""
+
+import contextlib
+import itertools
+import random
+import sqlite3
+
+import pytest
+from raft_harness.catalog import WAYS, Catalog, expected_numbers
+from raft_harness.database_host import OpenDatabase, dump, encode_call
+from raft_harness.seeds import seed
+from raft_py._sql.outcome_record import Step
+
+
+@pytest.fixture
+def open_catalog(tmp_path):
+    folders = (tmp_path / str(number) for number in itertools.count())
+    with contextlib.ExitStack() as stack:
+
+        def open_one():
+            catalog = OpenDatabase(Catalog(), next(folders))
+            stack.callback(catalog.host.close)
+            return catalog
+
+        yield open_one
+
+
+def lead(leader, calls):
+    entries = leader.prepare_batch(leader.host.index + 1, [encode_call("add", *it) for it in calls])
+    leader.request(Step.COMMIT, *entries)
+    return entries
+
+
+def trace(catalog):
+    statements = []
+    catalog.host.writer.sqlite.set_trace_callback(statements.append)
+    return statements
+
+
+def test_a_bulk_insert_runs_outside_a_savepoint(open_catalog):
+    leader, follower = open_catalog(), open_catalog()
+    traces = trace(leader), trace(follower)
+    follower.replay(*lead(leader, [(1, "bulk", False)]))
+    assert [sql for statements in traces for sql in statements if sql.startswith("SAVEPOINT")] == []
+    assert dump(follower.db) == dump(leader.db)
+
+
+def test_an_outcome_does_not_depend_on_the_position_in_a_batch(open_catalog):
+    chance = random.Random(seed())
+    leader, alone, regrouped = open_catalog(), open_catalog(), open_catalog()
+    numbers = itertools.count(1)
+    calls, entries = [], []
+    for first, fails in itertools.product(WAYS, (False, True)):
+        batch = [(next(numbers), first, fails)]
+        batch += [(next(numbers), way, chance.random() < 0.3) for way in ("undo", chance.choice(WAYS))]
+        calls += batch
+        entries += lead(leader, batch)
+    alone.replay(*entries)
+    for start in range(0, len(entries), 4):
+        regrouped.request(Step.COMMIT, *entries[start : start + 4])
+    assert leader.ask("numbers") == expected_numbers(calls)
+    assert dump(alone.db) == dump(regrouped.db) == dump(leader.db)
+
+
+def test_failing_commands_do_not_repeat_the_cleanup_after_a_bulk_insert(open_catalog):
+    leader = open_catalog()
+    lead(leader, [(1, "bulk", False)])
+    writer = leader.host.writer.sqlite
+    before = writer.total_changes
+    for number in range(2, 12):
+        lead(leader, [(number, "plain", True)])
+    assert writer.total_changes - before < 3 * 1500
+
+
+def test_a_failed_rollback_leaves_nothing_of_the_command(open_catalog):
+    leader = open_catalog()
+    writer = leader.host.writer
+    run = writer.run_internal
+
+    def interrupt_once(sql, *parameters):
+        if sql == "ROLLBACK":
+            writer.run_internal = run
+            raise sqlite3.OperationalError("interrupted")
+        return run(sql, *parameters)
+
+    writer.run_internal = interrupt_once
+    calls = [(1, "plain", True), (2, "plain", False)]
+    lead(leader, calls)
+    assert writer.run_internal == run
+    assert leader.ask("numbers") == expected_numbers(calls)
