@@ -48,6 +48,13 @@ def test_exit_codes(command: list[str]) -> None:
     assert run([*command, "nonsense"]).code == 2
 
 
+def test_the_script_does_not_import_the_package() -> None:
+    done = run([*WAYS["script"], "--version"], env={"PYTHONPROFILEIMPORTTIME": "1"})
+    assert done.code == 0
+    assert "_raft_py_cli" in done.err
+    assert " raft_py" not in done.err
+
+
 @pytest.fixture
 def children() -> Iterator[list[Process]]:
     started: list[Process] = []
