@@ -201,3 +201,21 @@ def test_a_dataclass_that_changes_at_each_read_is_refused(node: RaftNode, value:
 def test_a_dataclass_can_normalize_its_fields(node: RaftNode) -> None:
     node["it"] = {"email": "Ann@example.com", "tags": [2, 1]}
     assert vars(node.get("it", model=Normalized)) == {"email": "ann@example.com", "tags": [1, 2]}
+
+
+def test_an_annotation_is_resolved_once_its_module_defines_the_name(node: RaftNode, monkeypatch: Any) -> None:
+    @dataclass
+    class Route:
+        stops: list["Stop"]  # noqa: F821
+
+    node["route"] = {"stops": [{"x": 1}]}
+    assert node.get("route", model=Route) == Route([{"x": 1}])
+    monkeypatch.setitem(globals(), "Stop", Point)
+    assert node.get("route", model=Route) == Route([Point(1)])
+
+
+def test_a_union_prefers_its_first_member_to_the_type_of_a_scalar(node: RaftNode) -> None:
+    sku = RootModel[str]
+    order = make_dataclass("Order", [("sku", sku | str), ("note", int | str | None)])
+    node["order"] = {"sku": "a-1", "note": "1"}
+    assert node.get("order", model=order) == order(sku("a-1"), "1")
