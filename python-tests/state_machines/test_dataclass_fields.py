@@ -7,7 +7,7 @@ from dataclasses import dataclass, field, make_dataclass
 from datetime import date
 from functools import cached_property, partial
 from pathlib import Path
-from typing import Any
+from typing import Annotated, Any
 
 import pydantic
 import pytest
@@ -148,6 +148,48 @@ def restored(snapshot: bytes, job: type) -> MachineHost:
 
 def model(**fields: Any) -> type:
     return pydantic.create_model("Task", id=int, **fields)
+
+
+def codec_of(job: type) -> Any:
+    return MachineHost(type("Jobs", (Jobs,), {"types": (job,)})()).protocol.codec
+
+
+def marked_model() -> type:
+    tags = Annotated[list, "raft_py:added"], pydantic.Field(default_factory=list)
+    return model(state=(str, "waiting"), burst=(Annotated[int, "raft_py:added"], 0), tags=tags)
+
+
+def test_a_model_whose_added_fields_are_unset_is_encoded_as_before_them() -> None:
+    old, new = model(state=(str, "waiting")), marked_model()
+    for given in ({"id": 1}, {"id": 1, "state": "waiting"}):
+        text = codec_of(old).encode(old(**given), "it")
+        assert codec_of(new).encode(new(**given), "it") == text
+        assert codec_of(new).decode(text).model_dump(exclude_unset=True) == given
+    assert "raft_py" not in json.dumps(new.model_json_schema())
+
+
+def test_an_added_field_of_a_model_keeps_its_value_and_whether_it_is_set() -> None:
+    kind = marked_model()
+    edited = kind(id=1)
+    edited.tags.append("x")
+    for task in (kind(id=1), kind(id=1, burst=0, tags=[]), kind(id=1, burst=2), edited):
+        decoded = codec_of(kind).decode(codec_of(kind).encode(task, "it"))
+        assert (decoded.model_dump(), decoded.model_fields_set) == (task.model_dump(), task.model_fields_set)
+
+
+def test_an_unmarked_field_of_a_model_is_always_encoded() -> None:
+    kind = model(burst=(int, 0))
+    assert codec_of(kind).encode(kind(id=1), "it") == b'{"$Task":{"id":1,"burst":0,"_unset":["burst"]}}'
+
+
+def test_an_omitted_field_of_a_model_stays_shared_in_a_snapshot() -> None:
+    kind = marked_model()
+    host = MachineHost(type("Jobs", (Jobs,), {"types": (kind,)})())
+    host.level_raised(6)
+    task = kind(id=1)
+    host.machine.jobs = {"task": task, "tags": task.tags}
+    jobs = restored(host.snapshot(), kind).machine.jobs
+    assert jobs["task"].tags is jobs["tags"]
 
 
 # The first job shares its list with the second.
