@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import operator
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import Any, NamedTuple, TypeVar
 from urllib.parse import urlencode
 
@@ -18,6 +18,7 @@ from raft_py._kv.requests import (
     Transacted,
     first_match,
     key_value,
+    milliseconds,
     read_page,
     transact,
 )
@@ -67,6 +68,14 @@ class KeyRange:
 def set_with_lease(key: Key, value: Any, ttl: float) -> Operation:
     """Sets a key with a TTL. Its result is the key's revision, and the ID of its new lease."""
     return Operation(key.set(value, ttl=ttl)._text, operator.itemgetter("revision", "lease"))
+
+
+def set_each(prefix: str, items: Iterable[tuple[str, str]], ttl: float | None) -> str:
+    """Returns the operations that set many keys, joined by commas, at a fraction of the cost of `Key.set`.
+    An item is the digits that follow the prefix, and a result of `value_text`."""
+    start = '{"set":{"key":' + json.dumps(prefix).removesuffix('"')
+    end = "}}" if ttl is None else f',"ttl_ms":{milliseconds(ttl)}}}}}'
+    return ",".join([f'{start}{digits}","value":{value}{end}' for digits, value in items])
 
 
 def run_all(operations: Sequence[Operation]) -> Request[Transacted]:
