@@ -138,9 +138,12 @@ def processes_of(cluster: Cluster) -> list[Process]:
 
 def cpu_time(processes: Iterable[Process | subprocess.Popen[str]]) -> float:
     """Returns the CPU seconds that these processes have used."""
-    stats = (Path(f"/proc/{process.pid}/stat").read_text() for process in processes)
-    ticks = (stat.rpartition(")")[2].split()[11:13] for stat in stats)
-    return sum(int(user) + int(system) for user, system in ticks) / os.sysconf("SC_CLK_TCK")
+    return sum(cpu_time_of(process.pid) for process in processes)
+
+
+def cpu_time_of(pid: int) -> float:
+    """Reads the clock that clock_getcpuclockid(3) returns on Linux. /proc counts only in steps of 10 ms."""
+    return time.clock_gettime(~pid << 3 | 2)
 
 
 def memory(node: Node | Process) -> tuple[int, int]:

@@ -9,6 +9,7 @@ from pathlib import Path
 from bench_targets import version
 from raft_harness import Process, eventually
 from raft_harness.ports import free_ports
+from raft_harness.tls import Certificates
 
 REDIS = "Redis"
 NEEDS_REDIS = ("redis-server", "redis")
@@ -25,12 +26,21 @@ def redis_version() -> str:
 
 
 @contextmanager
-def redis_server(parent: Path, primary: int | None = None) -> Iterator[tuple[int, int]]:
-    """Starts a server, or a replica of the one at the port `primary`. Returns its port and process ID."""
+def redis_server(
+    parent: Path, primary: int | None = None, certificates: Certificates | None = None
+) -> Iterator[tuple[int, int]]:
+    """Starts a server, or a replica of the one at the port `primary`. Returns its port and process ID.
+
+    With certificates, it accepts only TLS, and presents the one named `redis`.
+    """
     port = free_ports(1)[0]
     (directory := parent / f"{REDIS}{port}").mkdir()
     options = f"--bind 127.0.0.1 --port {port} --appendonly yes --appendfsync always"
     options += f" --replicaof 127.0.0.1 {primary}" if primary else " --repl-diskless-sync-delay 0"
+    if certificates:
+        own = certificates.directory / "redis"
+        options += f" --port 0 --tls-port {port} --tls-auth-clients no"
+        options += f" --tls-cert-file {own}.crt --tls-key-file {own}.key"
     server = Process(["redis-server", *options.split(), "--save", ""], directory / "server.log", directory)
     try:
         eventually(lambda: "Ready to accept" in server.output(), "Redis starts")

@@ -24,6 +24,7 @@ from pathlib import Path
 from bench_tools import REPOSITORY, machine_notes, scratch_directory
 
 # isort: split
+import suite_breadth
 import suite_cache
 import suite_calls
 import suite_celery
@@ -44,7 +45,7 @@ import suite_throughput
 import suite_web
 from raft_harness import Process
 from raft_harness.releases import package_of_0_5
-from suite_model import OURS, SAMPLES, SYSTEMS, Run, Value, Workload
+from suite_model import OURS, SAMPLES, SYSTEMS, Result, Run, Value, Workload
 from suite_page import SECTIONS
 from suite_versions import versions
 
@@ -65,6 +66,7 @@ MODULES = (
     suite_celery,
     suite_celery_hosts,
     suite_web,
+    suite_breadth,
 )
 WORKLOADS: dict[str, Workload] = {one.name: one for module in MODULES for one in module.WORKLOADS}
 PAGE = Path(__file__).with_name("README.md")
@@ -84,7 +86,7 @@ class Job:
         shutil.rmtree(self.logs, ignore_errors=True)
         self.logs.mkdir(parents=True)
         command = [sys.executable, "-u", __file__, workload.name, "--scale", str(run.scale)]
-        command += ["--job", run.system, str(run.directory)]
+        command += ["--job", run.system, str(run.directory), f"--rows={run.rows}"]
         # The harness gives each such worker a port range of its own.
         ports = {"PYTEST_XDIST_WORKER": f"gw{slot}", "PYTEST_XDIST_WORKER_COUNT": str(MAX_JOBS)}
         self.process = Process(command, self.logs / "job.log", env={**os.environ, **ports})
@@ -132,14 +134,14 @@ def supervise(jobs: Sequence[Job], max_gib: float) -> None:
 
 
 def run_concurrently(
-    pairs: Sequence[tuple[Workload, str]], options: argparse.Namespace, results: dict[str, suite_table.Result]
+    pairs: Sequence[tuple[Workload, str]], options: argparse.Namespace, results: dict[str, Result]
 ) -> bool:
     """Runs a job for each workload and system, and adds to `results`. Returns whether all finished."""
     began = time.monotonic()
     with ExitStack() as stack:
         jobs = []
         for slot, (workload, system) in enumerate(pairs):
-            run = Run(system, options.scale, stack.enter_context(scratch_directory()))
+            run = Run(system, options.scale, stack.enter_context(scratch_directory()), options.rows)
             jobs.append(Job(workload, run, slot))
             stack.callback(jobs[-1].stop)
         supervise(jobs, options.max_memory_gib)
@@ -153,15 +155,16 @@ def run_concurrently(
     return not any(job.failure for job in jobs)
 
 
-def run_group(
-    group: Sequence[Workload], options: argparse.Namespace, results: dict[str, suite_table.Result]
-) -> bool:
+def run_group(group: Sequence[Workload], options: argparse.Namespace, results: dict[str, Result]) -> bool:
     """Runs one workload, or those of one group, and adds to `results`. Returns whether all finished."""
     pairs = [(one, system) for one in group for system in ([OURS] if one.paired else SYSTEMS)]
     batches = [pairs] if group[0].group else [[pair] for pair in pairs]
     finished = [run_concurrently(batch, options, results) for batch in batches]
     for one in group:
-        table = suite_table.markdown(one.name, one.baseline, suite_table.lines(one, results[one.name]))
+        if one.report:
+            table = one.report(results[one.name], False)
+        else:
+            table = suite_table.markdown(one.name, one.baseline, suite_table.lines(one, results[one.name]))
         print(table, end="\n\n", flush=True)
     return all(finished)
 
@@ -185,9 +188,9 @@ def run_all(chosen: Sequence[Workload], options: argparse.Namespace) -> bool:
     groups: dict[str, list[Workload]] = {}
     for one in chosen:
         groups.setdefault(one.group or one.name, []).append(one)
-    results: dict[str, suite_table.Result] = {one.name: {OURS: {}, one.baseline: {}} for one in chosen}
+    results: dict[str, Result] = {one.name: {OURS: {}, one.baseline: {}} for one in chosen}
     finished: set[str] = set()
-    unpublished = set(SECTIONS) if options.scale == 1 else set()
+    unpublished = set(SECTIONS) if options.scale == 1 and not options.rows else set()
     for group in groups.values():
         if run_group(group, options, results):
             finished.update(one.name for one in group)
@@ -228,6 +231,7 @@ def arguments() -> argparse.Namespace:
     parser.add_argument("names", nargs="*", metavar="NAME", help="sections, workloads, groups, or all")
     parser.add_argument("--previous", type=Path, help="the wheel of 0.5.0; built from git by default")
     parser.add_argument("--scale", type=float, default=1, help="shrink sizes and durations; keeps the table")
+    parser.add_argument("--rows", default="", metavar="REGEX", help="select rows of breadth; keeps the table")
     parser.add_argument("--max-memory-gib", type=float, default=12, help="limit for all running processes")
     parser.add_argument("--job", nargs=2, help=argparse.SUPPRESS)
     options = parser.parse_args()
@@ -247,7 +251,8 @@ def main() -> None:
     if options.job:
         _, most_files = resource.getrlimit(resource.RLIMIT_NOFILE)
         resource.setrlimit(resource.RLIMIT_NOFILE, (most_files, most_files))
-        WORKLOADS[options.names[0]].measure(Run(options.job[0], options.scale, Path(options.job[1])))
+        run = Run(options.job[0], options.scale, Path(options.job[1]), options.rows)
+        WORKLOADS[options.names[0]].measure(run)
         return
     chosen = {one.name: one for name in options.names or SECTIONS for one in select(name)}
     if suite_python.DATABASE.name in chosen:

@@ -6,12 +6,16 @@ from dataclasses import dataclass
 from pathlib import Path
 
 OURS, ETCD = SYSTEMS = ("raft", "etcd")
+PEER = "Peer"
+"""The baseline of a workload in which each row has its own."""
 SERVERS = ("raft-server", "etcd")
 MIB = 1 << 20
 SAMPLES = "samples.jsonl"
 
 Value = float | Sequence[float] | str
 """A single result, the result of each round, or the reason why there is none."""
+Result = dict[str, dict[str, Value]]
+"""Each system's metrics in a run of a workload."""
 
 
 @dataclass(frozen=True)
@@ -21,6 +25,8 @@ class Run:
     system: str
     scale: float
     directory: Path
+    rows: str = ""
+    """A regular expression that selects rows of `breadth`."""
 
     def scaled(self, count: int) -> int:
         return max(1, round(count * self.scale))
@@ -60,3 +66,5 @@ class Workload:
     """What we are compared with. Only a paired workload can have another baseline than etcd."""
     needs: Sequence[str] = (*SERVERS, "raft-bench-grpc")
     """Its programs and Python packages, by their names in `suite_versions.py`."""
+    report: Callable[[Result, bool], str] | None = None
+    """Formats the results in place of `rows`. Its second argument says whether they are for the page."""

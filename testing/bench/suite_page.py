@@ -3,8 +3,8 @@
 from collections.abc import Sequence
 from pathlib import Path
 
-from suite_model import Workload
-from suite_table import Result, lines, markdown
+from suite_model import Result, Workload
+from suite_table import lines, markdown
 
 SECTIONS = {
     "python": ("pysyncobj", "waitaof"),
@@ -28,6 +28,7 @@ SECTIONS = {
     "footprint": ("counter-memory", "key-memory"),
     "large-store": ("large-store",),
     "openraft": ("openraft",),
+    "breadth": ("breadth",),
 }
 """The workloads of each part of the page. A part has the results of one run."""
 
@@ -69,9 +70,14 @@ LABELS = {
 def write(page: Path, section: str, environment: str, results: Sequence[tuple[Workload, Result]]) -> None:
     """Rewrites a section, with one table for each baseline."""
     bodies: dict[str, list[list[str]]] = {}
+    tables = []
     for workload, result in results:
-        bodies.setdefault(workload.baseline, []).extend(lines(workload, result, LABELS.get(workload.name)))
-    tables = [markdown("Measurement", baseline, body) for baseline, body in bodies.items()]
+        if workload.report:
+            tables.append(workload.report(result, True))
+        else:
+            body = bodies.setdefault(workload.baseline, [])
+            body.extend(lines(workload, result, LABELS.get(workload.name)))
+    tables += [markdown("Measurement", baseline, body) for baseline, body in bodies.items()]
     begin, end = f"<!-- begin {section} -->", f"<!-- end {section} -->"
     before, _, rest = page.read_text().partition(begin)
     assert end in rest, f"{page} needs the lines {begin} and {end}"

@@ -3,12 +3,9 @@
 import statistics
 from collections.abc import Callable, Mapping, Sequence
 
-from suite_model import OURS, Row, Value, Workload
+from suite_model import OURS, Result, Row, Value, Workload
 
 NO_RESULT = "no result"
-
-Result = dict[str, dict[str, Value]]
-"""Each system's metrics in a run of a workload."""
 
 
 def median(value: float | Sequence[float]) -> float:
@@ -66,5 +63,8 @@ def lines(workload: Workload, result: Result, labels: Mapping[str, str] | None =
 
 
 def markdown(title: str, baseline: str, body: Sequence[Sequence[str]]) -> str:
-    head = [title, "This project", baseline, "Ratio"]
+    return markdown_table([title, "This project", baseline, "Ratio"], body)
+
+
+def markdown_table(head: Sequence[str], body: Sequence[Sequence[str]]) -> str:
     return "\n".join(f"| {' | '.join(line)} |" for line in (head, ["---"] * len(head), *body))
