@@ -156,6 +156,33 @@ def test_items_are_listed_at_one_revision(store: RaftNode | RaftClient) -> None:
     assert items.revision == revision >= found[-1].revision
 
 
+def test_listings_take_a_limit_and_a_start(store: RaftNode | RaftClient, node: RaftNode) -> None:
+    names = [f"big/{n:02}" for n in range(12)]
+    for name in ["a", *names, "c"]:
+        store.set(name, "x" * 1_000_000)  # A page of items has nine.
+
+    async def read_async(after: str | None, limit: int | None) -> list[list[str]]:
+        async with AsyncRaftClient([node.address], timeout=TIMEOUT) as client:
+            items = [item.key async for item in client.items("big/", after=after, limit=limit)]
+            return [await client.keys("big/", after=after, limit=limit), items]
+
+    for after, limit, expected in [
+        (None, 2, names[:2]),
+        ("big/00", 10, names[1:11]),
+        ("big/09", 10**30, names[10:]),
+        ("a", 1, names[:1]),
+        ("big/\udcff", None, []),
+    ]:
+        assert store.keys("big/", after=after, limit=limit) == expected
+        assert [item.key for item in store.items("big/", after=after, limit=limit)] == expected
+        assert asyncio.run(read_async(after, limit)) == [expected, expected]
+    for listing in (store.keys, store.items):
+        with pytest.raises(BadRequestError, match="limit is 0"):
+            listing(limit=0)
+        with pytest.raises(TypeError, match="after is a int"):
+            listing(after=0)  # type: ignore[arg-type]
+
+
 @pytest.mark.full
 def test_a_copy_of_the_keys_misses_no_change(store: RaftNode | RaftClient) -> None:
     store.set("c/1", "old")

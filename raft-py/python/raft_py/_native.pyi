@@ -183,7 +183,13 @@ class Cluster:
     def ttl(self, key: str, consistency: str | None, timeout: float | None, wait: _Wait = None) -> Any: ...
     def set_ttl(self, key: str, ttl_ms: int | None, timeout: float | None, wait: _Wait = None) -> Any: ...
     def keys(
-        self, prefix: str, consistency: str | None, timeout: float | None, wait: _Wait = None
+        self,
+        prefix: str,
+        after: str,
+        limit: int,
+        consistency: str | None,
+        timeout: float | None,
+        wait: _Wait = None,
     ) -> Any: ...
     def request(
         self,

@@ -16,6 +16,7 @@ from raft_py._coroutines import Mode, run_blocking
 from raft_py._generics import M
 from raft_py._kv import composite_requests, requests
 from raft_py._kv.backend import Backend
+from raft_py._kv.pagination import Listing
 from raft_py._kv.requests import AnyLease, Condition, Operation, Transacted
 from raft_py._types import Consistency, Explanation, Item, Members, Role, Snapshot, Status, Tokens, Value
 
@@ -221,15 +222,23 @@ class Calls(OfProcess):
         return await self._backend.send(self._mode, request, timeout)
 
     async def keys(
-        self, prefix: str = "", *, consistency: Consistency | None = None, timeout: float | None = None
+        self,
+        prefix: str = "",
+        *,
+        after: str | None = None,
+        limit: int | None = None,
+        consistency: Consistency | None = None,
+        timeout: float | None = None,
     ) -> list[str]:
-        """Returns all keys that start with `prefix`, ordered by their UTF-8 bytes. Long lists are read in
-        pages, and the store may change between two pages.
+        """Returns the keys that start with `prefix`, ordered by their UTF-8 bytes: those that follow the key
+        `after`, and at most `limit`. Long lists are read in pages, and the store may change between two.
 
         A key that is not UTF-8 has a lone surrogate for each invalid byte, as a file name does. Every call
         accepts such a key, and `key.encode(errors="surrogateescape")` returns its bytes.
         """
-        return cast("list[str]", await self._backend.call(self._mode, "keys", prefix, consistency, timeout))
+        listing = Listing.checked(prefix, after, limit)
+        arguments = (listing.prefix, listing.after, listing.limit, consistency, timeout)
+        return cast("list[str]", await self._backend.call(self._mode, "keys", *arguments))
 
     async def status(self, *, timeout: float | None = None) -> Status:
         """Returns the node's view of itself and its cluster. For a client, this is the first node that

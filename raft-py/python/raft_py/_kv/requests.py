@@ -567,12 +567,14 @@ def parameter(name: str, key: str) -> str:
 
 
 def items(
-    prefix: str, page: Page | None = None, *, values: bool = True, limit: int | None = None
+    prefix: str, page: Page | None = None, *, values: bool = True, limit: int | None = None, after: str = ""
 ) -> Request[Page]:
-    """Lists keys, beginning after the last page and at its revision."""
+    """Lists keys, beginning after the last page and at its revision, or else after the key `after`."""
     path = f"/api/keys?prefix={quote(text('prefix', prefix), safe='')}"
     if page is not None:
         path += f"&revision={page.revision}&{parameter('after', page.after or '')}"
+    elif after:
+        path += f"&{parameter('after', after)}"
     if not values:
         path += "&values=false"
     if limit is not None:

@@ -12,11 +12,10 @@ from typing import Any, TypeVar, cast, overload
 from raft_py import _models, _native
 from raft_py._coroutines import Mode
 from raft_py._generics import M
-from raft_py._kv import requests
 from raft_py._kv.common_api import BlockingCalls, Calls
 from raft_py._kv.greenlets import YieldingWatcher, begin_watch
 from raft_py._kv.lease import Lease
-from raft_py._kv.pagination import Items
+from raft_py._kv.pagination import Items, Listing
 from raft_py._kv.requests import Page, Request
 from raft_py._kv.watch import Watch, path
 from raft_py._types import Consistency, Value
@@ -133,21 +132,23 @@ class Store(BlockingCalls):
         self,
         prefix: str = "",
         *,
+        after: str | None = None,
+        limit: int | None = None,
         model: type[M] | None = None,
         consistency: Consistency | None = None,
         timeout: float | None = None,
     ) -> Items[M]:
-        """Reads all keys that start with `prefix`, ordered by their UTF-8 bytes. Returns an iterator over
-        them, each a `KeyValue`. All are as they were at its `revision`, although they are read in pages.
+        """Reads the keys that `keys` would return. Returns an iterator over them, each a `KeyValue`. All are
+        as they were at its `revision`, although they are read in pages.
 
         Raises:
             CompactedError: the revision was compacted before the last page was read.
         """
 
-        def read(page: Page | None) -> Page:
-            return self._send(requests.items(prefix, page), timeout, consistency)
+        def read(request: Request[Page]) -> Page:
+            return self._send(request, timeout, consistency)
 
-        return Items(read, model)
+        return Items(Listing.checked(prefix, after, limit), read, model)
 
     def watch(
         self,
