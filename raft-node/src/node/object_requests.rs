@@ -9,6 +9,7 @@ use raft_core::parts::{Address, is_unknown};
 use raft_core::replica::Outcome;
 use raft_core::types::{Level, NodeId};
 
+use super::delete_log::Deletes;
 use super::timeouts::{self, within};
 use super::{Explanation, Leadership, Node, ReadOptions, WriteOptions, explain, session_result};
 use crate::api::Applied;
@@ -366,7 +367,7 @@ impl Node {
                 "{name} is the default object, which identifies the cluster and cannot be removed"
             )));
         }
-        let outcome = self.commit_at_level(address.removal(), options).await?;
+        let outcome = self.commit_at_level(address.removal(), options, Deletes::Few).await?;
         if is_unknown(session_result(&outcome)?) {
             let running = format!("no object {name}");
             return Err(RequestError::OtherStateMachine { running, wanted: "another object" });

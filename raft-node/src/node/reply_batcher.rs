@@ -19,6 +19,7 @@ use raft_fork::sync::Mutex;
 use tokio::sync::oneshot;
 
 use super::RequestError;
+use super::delete_log::PendingDelete;
 use crate::api::disconnect::DisconnectFlag;
 
 /// How long a batch may stay undelivered. Its caller may not be polled, although the other callers wait.
@@ -58,19 +59,30 @@ pub(crate) struct ReplySender {
     sender: oneshot::Sender<NodeReply>,
     thread: u64,
     disconnect: Option<DisconnectFlag>,
+    delete: Option<Box<PendingDelete>>,
 }
 
 impl From<oneshot::Sender<NodeReply>> for ReplySender {
     /// For a caller on this thread.
     fn from(sender: oneshot::Sender<NodeReply>) -> ReplySender {
-        ReplySender { sender, thread: this_thread(), disconnect: None }
+        ReplySender { sender, thread: this_thread(), disconnect: None, delete: None }
     }
 }
 
 impl ReplySender {
     /// For the caller of a write, on this thread.
-    pub(super) fn of_writer(sender: oneshot::Sender<NodeReply>) -> ReplySender {
-        ReplySender { disconnect: DisconnectFlag::current(), ..sender.into() }
+    pub(super) fn of_writer(
+        sender: oneshot::Sender<NodeReply>,
+        delete: Option<Box<PendingDelete>>,
+    ) -> ReplySender {
+        ReplySender { disconnect: DisconnectFlag::current(), delete, ..sender.into() }
+    }
+
+    /// Logs the write if it has deleted many keys.
+    pub(super) fn log_delete(&self, reply: &Reply) {
+        if let (Some(delete), Reply::Done(outcome)) = (&self.delete, reply) {
+            delete.log(outcome);
+        }
     }
 
     /// Whether the caller has certainly given up.

@@ -12,6 +12,7 @@ use raft_core::replica::{Outcome, Refused, Reply};
 use raft_core::types::{Level, NodeId, Time};
 use tokio::sync::{mpsc, oneshot};
 
+use super::delete_log::{Deletes, PendingDelete};
 use super::reply_batcher::ReplySender;
 use super::{Input, Node, NodeReply, ReadOptions, RequestError, WriteOptions, driver, unexpected_response};
 
@@ -33,11 +34,14 @@ impl Node {
         &self,
         data: Bytes,
         options: &WriteOptions,
+        deletes: Deletes,
     ) -> Result<ResponseReceiver, RequestError> {
         self.check_can_forward()?;
+        let delete = (deletes == Deletes::MaybeMany)
+            .then(|| Box::new(PendingDelete { command: data.clone(), caller: self.caller.clone() }));
         let command = Command { session: options.session.clone().map(Box::new), data };
         let deadline = self.deadline(options.timeout);
-        self.send(|to| Input::Propose { command, deadline, respond: ReplySender::of_writer(to) })
+        self.send(|to| Input::Propose { command, deadline, respond: ReplySender::of_writer(to, delete) })
     }
 
     /// Waits until a command is committed and applied.
