@@ -259,7 +259,10 @@ def test_an_ambiguous_lease_id_names_the_lease_that_exists(client_cli: Cli) -> N
 def test_more_keys_than_one_request_can_delete(client_cli: Cli, suffix: bytes) -> None:
     keys = (base64.b64encode(b"k%d%s" % (n, suffix)).decode() for n in range(100_100))
     client_cli.ok("import", "-", stdin=json.dumps([{"key_base64": key, "value": 1} for key in keys]))
-    assert client_cli.json("delete", "--all")["count"] == 100_100
+    deleted = client_cli.json("delete", "--all")
+    assert deleted["count"] == 100_100
+    assert deleted["first_revision"] < deleted["revision"]
+    assert client_cli.ok("keys", "--count", "--revision", str(deleted["first_revision"] - 1)) == "100100\n"
     assert client_cli.ok("keys") == ""
 
 

@@ -63,6 +63,7 @@ ROUTES: dict[str, list[tuple[str, str, Any]]] = {
         ("GET", "/metrics", None),
         ("GET", "/api/watch?prefix=app/", None),
         ("GET", "/api/dashboard/contents?prefix=app/", None),
+        ("GET", "/api/dashboard/sizes?prefix=app/", None),
         ("GET", "/api/dashboard/leases", None),
         ("GET", "/api/dashboard/objects", None),
         ("GET", "/api/dashboard/permissions", None),

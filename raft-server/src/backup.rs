@@ -7,10 +7,11 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use raft_node::client::{Client, Consistency};
 use raft_node::core::snapshot::Header;
-use raft_node::offline::verify_backup;
+use raft_node::offline::{VerifiedBackup, verify_backup};
 
 use crate::atomic_file::AtomicFile;
 use crate::client::ConnectionArgs;
+use crate::client::format::key_count;
 use crate::failure::{EXIT_INTERRUPTED, Failure, print_stderr};
 use crate::path_expansion;
 use crate::progress::copy_download;
@@ -32,6 +33,7 @@ Examples:
   raft-server backup --output backup
   raft-server backup --endpoints 10.0.0.1:12000,10.0.0.2:12000 | gzip > backup.gz
   raft-server backup --verify backup
+  raft-server client export --from-backup backup users/
   raft-server restore backup new_0 10.0.0.7:12000
 
 Exit codes: 0 success; 1 the backup could not be written, or failed verification;
@@ -104,13 +106,14 @@ pub(crate) fn check_source(path: &Path) -> Result<(), Failure> {
 
 fn verify_file(path: &Path, quiet: bool) -> Result<(), Failure> {
     check_source(path)?;
-    let Header { cluster_id, index, state_hash, level, .. } =
-        verify_backup(path).map_err(Failure::general)?;
+    let VerifiedBackup { header, keys } = verify_backup(path).map_err(Failure::general)?;
+    let Header { cluster_id, index, state_hash, level, .. } = header;
+    let keys = key_count(keys);
     if !quiet {
         writeln!(
             io::stdout(),
             "{} is intact: the state of cluster {cluster_id} at index {index}, hash {state_hash}; cluster \
-             version {level}.",
+             version {level}; {keys}.",
             if path == Path::new("-") { "The backup".into() } else { path.to_string_lossy() }
         )?;
     }

@@ -30,7 +30,7 @@ pub(super) fn either(output: OutputFormat, text: impl Display, json: impl Displa
     if output == OutputFormat::Json { line(json) } else { line(text) }
 }
 
-pub(super) fn key_count(count: u64) -> String {
+pub(crate) fn key_count(count: u64) -> String {
     format!("{count} {}", if count == 1 { "key" } else { "keys" })
 }
 

@@ -5,6 +5,7 @@ mod coordination;
 mod credentials;
 mod delete;
 mod demo;
+mod du;
 mod escape;
 mod execute;
 mod export;
@@ -42,6 +43,8 @@ use raft_node::client::{
 };
 use raft_node::config::documented_cluster;
 
+use args::{ClientCommand, ExportArgs};
+
 use crate::failure::{EXIT_UNAVAILABLE, EXIT_USAGE, Failure};
 
 /// Executes one command, or runs the shell.
@@ -49,6 +52,10 @@ use crate::failure::{EXIT_UNAVAILABLE, EXIT_USAGE, Failure};
 /// # Errors
 /// When the key does not exist, the command is invalid, or the cluster does not respond.
 pub(crate) fn run(args: ClientArgs) -> Result<(), Failure> {
+    // This needs no client, so invalid credentials in the environment must not fail it.
+    if let Some(ClientCommand::Export(ExportArgs { keys, from_backup: Some(backup), .. })) = &args.command {
+        return export::from_backup(backup, keys.prefix());
+    }
     let client = args.target.client(args.options.timeout(), args.options.consistency())?;
     let Some(command) = args.command else { return shell::run(crate::runtime()?, client, args.options) };
     let work = execute::execute(&client, command, args.options, stdio::StdoutKind::Plain);

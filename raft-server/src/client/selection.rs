@@ -34,7 +34,7 @@ impl KeyArgs {
 }
 
 /// Accepts Base64, or a key as `keys` and `watch` print it.
-fn decode_key(text: &str) -> Result<Vec<u8>, Failure> {
+pub(super) fn decode_key(text: &str) -> Result<Vec<u8>, Failure> {
     let printed: serde_json::Value = serde_json::from_str(text).unwrap_or_default();
     let decoded = STANDARD.decode(printed["$base64"].as_str().unwrap_or(text));
     decoded.map_err(|error| Failure::usage(format!("the key {text:?} is not Base64: {error}")))
@@ -56,22 +56,32 @@ impl RevisionArg {
 pub(super) struct Pages {
     rest: Option<Range>,
     is_consistent: bool,
+    /// How many more keys may be read.
+    limit: u64,
 }
 
 impl Pages {
     /// All pages are at one revision. Reading fails if that is compacted meanwhile.
     pub(super) fn consistent(range: Range) -> Pages {
-        Pages { rest: Some(range), is_consistent: true }
+        Pages { rest: Some(range), is_consistent: true, limit: u64::MAX }
     }
 
     /// Each page is at the latest revision, unless the range has one.
     pub(super) fn latest(range: Range) -> Pages {
-        Pages { rest: Some(range), is_consistent: false }
+        Pages { rest: Some(range), is_consistent: false, limit: u64::MAX }
+    }
+
+    /// Ends after so many keys, which must be at least 1.
+    pub(super) fn limit(self, limit: Option<u64>) -> Pages {
+        Pages { limit: limit.unwrap_or(u64::MAX), ..self }
     }
 
     pub(super) async fn next(&mut self, store: &Store) -> Result<Option<RangeResponse>, raft_node::Failure> {
         let Some(range) = self.rest.take() else { return Ok(None) };
-        let page = store.range(range.clone().limit(PAGE_KEYS)).await?;
+        let limit = u32::try_from(self.limit).map_or(PAGE_KEYS, |limit| limit.min(PAGE_KEYS));
+        let mut page = store.range(range.clone().limit(limit)).await?;
+        self.limit = self.limit.saturating_sub(page.items.len() as u64);
+        page.more &= self.limit > 0;
         let range = if self.is_consistent { range.at_revision(page.revision) } else { range };
         self.rest = page.items.last().filter(|_| page.more).map(|last| range.after(&last.key));
         Ok(Some(page))

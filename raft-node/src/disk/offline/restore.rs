@@ -69,16 +69,8 @@ pub fn restore(
     restored
 }
 
-/// Reads a whole backup, and checks its format and checksums as [`restore`] does. Returns its header.
-/// For both functions, the path `-` is stdin.
-///
-/// # Errors
-/// When the file cannot be read, or is not a complete backup that this release can restore.
-pub fn verify_backup(backup: &Path) -> Result<Header, OfflineError> {
-    open_backup(backup)?.verify().map_err(|error| unusable(backup, error))
-}
-
-fn open_backup(backup: &Path) -> Result<SnapshotReader<impl Read>, OfflineError> {
+/// Opens a backup. The path `-` is stdin.
+pub(super) fn open_backup(backup: &Path) -> Result<SnapshotReader<impl Read>, OfflineError> {
     let unreadable = || system("read", backup, NOTHING_CHANGED);
     let mut file: Box<dyn Read> = match backup == Path::new("-") {
         true => Box::new(std::io::stdin()),
@@ -184,7 +176,7 @@ fn refuse_other_formats(backup: &Path, head: &[u8]) -> Result<(), OfflineError> 
 }
 
 /// Explains what is wrong with a backup, and what to do.
-fn unusable(backup: &Path, error: CopyError) -> OfflineError {
+pub(super) fn unusable(backup: &Path, error: CopyError) -> OfflineError {
     let (cause, advice) = match &error {
         CopyError::Unusable(error @ SnapshotError::CutShort { .. }) => {
             (error.cause(), "It is truncated: copy the backup again, or use another one")

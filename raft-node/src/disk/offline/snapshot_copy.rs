@@ -83,7 +83,10 @@ impl<R: Read> SnapshotReader<R> {
     }
 
     /// Reads and checks the rest of the snapshot.
-    fn for_each_piece(mut self, mut each: impl FnMut(Piece) -> io::Result<()>) -> Result<(), CopyError> {
+    pub(super) fn for_each_piece(
+        mut self,
+        mut each: impl FnMut(Piece) -> io::Result<()>,
+    ) -> Result<(), CopyError> {
         loop {
             match self.reader.next_piece()? {
                 Some(piece) => each(piece)?,

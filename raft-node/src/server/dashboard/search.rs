@@ -13,6 +13,9 @@ use crate::server::store_json;
 /// How many keys one read of the store visits.
 pub(super) const BATCH_KEYS: u32 = 1024;
 
+/// About how many bytes of a response an entry takes, apart from its name.
+const ENTRY_BYTES: usize = 64;
+
 /// A key, or the beginning of several keys up to a `/`.
 #[derive(Clone, Debug)]
 pub(super) struct SearchEntry {
@@ -20,7 +23,7 @@ pub(super) struct SearchEntry {
     pub(super) name: Bytes,
     /// The number of keys in a folder. `None` for a key.
     pub(super) keys: Option<u64>,
-    /// The length of a folder's keys and values.
+    /// The length of the keys and their values. Only valid if the query [`counts`].
     pub(super) bytes: u64,
 }
 
@@ -34,6 +37,8 @@ pub(super) struct SearchPage {
     pub(super) revision: u64,
     /// The folder with the most bytes, on all pages.
     pub(super) largest: Option<SearchEntry>,
+    /// The size of `names` in a response.
+    page_bytes: usize,
     /// The entry of the last key, to which the next key may belong too.
     current: Option<SearchEntry>,
     selection: Selection,
@@ -76,8 +81,8 @@ pub(super) async fn search(node: &Node, query: &Query, limit: u32) -> Result<Sea
             keys = keys.split_after(after, false).1;
         }
         // This read also checks that the caller may see these keys, and makes this node catch up.
-        let listing =
-            Listing { keys: keys.clone(), descending: false, limit: limit + 1, show: ListingContent::Keys };
+        let limit = if counts(query) { 1 } else { limit.saturating_add(1) };
+        let listing = Listing { keys: keys.clone(), descending: false, limit, show: ListingContent::Keys };
         let (page, revision) = node.read_range(listing, None, options).await?;
         options = ReadOptions { consistency: Consistency::Stale, ..options };
         found.revision = revision.0;
@@ -134,9 +139,9 @@ impl SearchPage {
             keys: slash.map(|_| 0),
             bytes: 0,
         });
+        entry.bytes += key.len() as u64 + length;
         if let Some(keys) = &mut entry.keys {
             *keys += 1;
-            entry.bytes += key.len() as u64 + length;
         } else {
             self.finish_entry();
         }
@@ -145,13 +150,14 @@ impl SearchPage {
     /// Puts the current entry on the page, if it belongs there.
     fn finish_entry(&mut self) {
         let Some(entry) = self.current.take() else { return };
-        if entry.bytes > self.largest.as_ref().map_or(0, |largest| largest.bytes) {
+        if entry.keys.is_some() && entry.bytes > self.largest.as_ref().map_or(0, |largest| largest.bytes) {
             self.largest = Some(entry.clone());
         }
         if self.selection.after.as_deref().is_some_and(|after| entry.name <= after) {
             return;
         }
-        if self.names.len() < self.selection.limit {
+        if self.names.len() < self.selection.limit && self.page_bytes < Store::PAGE_BYTES {
+            self.page_bytes += entry.name.len() + ENTRY_BYTES;
             self.names.push(entry);
         } else {
             self.more = true;

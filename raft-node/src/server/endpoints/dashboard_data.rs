@@ -43,6 +43,11 @@ pub(super) async fn leases(call: &RequestContext<'_>) -> Result<Response, Proble
     Ok(response::json(document(&dashboard::list_leases(call.node, &call.query()?).await?)?))
 }
 
+/// `GET /api/dashboard/sizes`. A node without the dashboard responds too, because the CLI uses it.
+pub(super) async fn sizes(call: &RequestContext<'_>) -> Result<Response, Problem> {
+    Ok(response::json(document(&dashboard::list_sizes(call.node, call.query()?).await?)?))
+}
+
 /// `GET /api/dashboard/objects`. A node without the dashboard responds too, because another may show it.
 pub(super) async fn objects(call: &RequestContext<'_>) -> Result<Response, Problem> {
     call.query()?;
