@@ -59,7 +59,7 @@ def shared(kind: type, trial: Trial, is_proxy: bool = False) -> SimpleNamespace:
     if is_proxy:
         arguments = (str(trial.directory), trial.port, kind.__name__)
         process = trial.python(f"from breadth.rows_objects import host; host{arguments}")
-        eventually(lambda: "hosting" in process.output(), "the other worker hosts the node", 30)
+        eventually(lambda: "hosting" in process.output(), "the other worker hosts the node")
     it = kind()
     return SimpleNamespace(it=it, node=trial.node(shared={"it": it}, workers=is_proxy), trial=trial)
 
