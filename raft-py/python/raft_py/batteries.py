@@ -291,11 +291,11 @@ class ReplDict(_Container, Generic[K, T]):
 
     def values(self) -> list[T]:
         """Returns all values."""
-        return [_copy_for_caller(value) for value in list(self._data.values())]
+        return list(self._plain().values())
 
     def items(self) -> list[tuple[K, T]]:
         """Returns all keys with their values."""
-        return [(key, _copy_for_caller(value)) for key, value in list(self._data.items())]
+        return list(self._plain().items())
 
     def __getitem__(self, key: K) -> T:
         try:
