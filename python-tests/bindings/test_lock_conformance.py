@@ -5,8 +5,12 @@ Each interface has a program that follows `raft-server client elect`. Its argume
 and an embedded node listens there. It campaigns with the value "v", and prints `held, token N`. At the
 end of its input, a client gives up the lock or the wait, and an embedded node is only stopped. The program
 leaves it to the library to log a loss.
+
+In the modes `lease` and `lock`, a client does not wait for a loss. It asks only at the end of its input, and
+its exit code is the result. With `lease`, it attaches the key NAME to a plain lease.
 """
 
+import math
 import re
 import signal
 import subprocess
@@ -24,6 +28,7 @@ from raft_harness.cli import client_command
 from raft_harness.doc_runner import EXAMPLES
 from raft_harness.lock_traffic import wait_until_only_polled
 from raft_harness.process import PYTHON_TESTS, clean_environment
+from raft_harness.proxy import ThrottlingProxy
 from raft_harness.skip_report import require_built
 from raft_py import Election, Lock, RaftClient
 
@@ -46,6 +51,9 @@ every_library = pytest.mark.parametrize("interface", LIBRARIES)
 every_client = pytest.mark.parametrize(
     "interface", ["python-client", "python-async", "rust-client", "c-client", "c-queue", "cli"]
 )
+every_lease = pytest.mark.parametrize("interface", ["python-lease", "rust-lease", "c-lease"])
+# It outlasts the delays of a busy host, and a test can wait for its expiry.
+SHORT_TTL = 4
 
 
 @cache
@@ -59,7 +67,7 @@ def program(language):
 
 
 class Contender(subprocess.Popen):
-    def __init__(self, interface, cluster, name, ttl=TTL, timeout=0):
+    def __init__(self, interface, cluster, name, ttl=TTL, timeout=0, proxy=None):
         language, _, mode = interface.partition("-")
         self.is_cli, self.is_node = language == "cli", mode.endswith("node")
         node = cluster[2 if self.is_node else 0]
@@ -69,7 +77,7 @@ class Contender(subprocess.Popen):
             command = [
                 *program(language),
                 mode,
-                node.port,
+                (proxy or node).port,
                 cluster.peers,
                 name,
                 int(1000 * ttl),
@@ -346,3 +354,54 @@ def test_a_contender_may_start_before_its_cluster(contend, servers):
             node.start()
     contender.wait_until_held()
     contender.shut_down()
+
+
+@every_lease
+@pytest.mark.long
+def test_a_lease_outlasts_an_outage_of_the_cluster(contend, make_cluster, name):
+    cluster = make_cluster(1).start()
+    holder = contend(cluster, ttl=SHORT_TTL)
+    holder.wait_until_held()
+    cluster[0].kill()
+    time.sleep(SHORT_TTL + 1)
+    cluster[0].start().wait_healthy()
+    time.sleep(3 * SHORT_TTL)  # longer than the TTL and its grace period
+    assert name in cluster[0].store()
+    holder.shut_down()
+    assert holder.reported_losses() == 0
+    assert name not in cluster[0].store()
+
+
+@every_lease
+@pytest.mark.parametrize("asks", [False, pytest.param(True, marks=pytest.mark.long)], ids=["waits", "asks"])
+@pytest.mark.full
+def test_a_partitioned_process_learns_that_its_lease_is_gone(contend, servers, client, name, asks):
+    with ThrottlingProxy(servers[0].port, math.inf) as proxy:
+        holder = contend(ttl=SHORT_TTL, proxy=proxy)
+        holder.wait_until_held()
+        with proxy.paused():
+            eventually(lambda: name not in client, "the lease expires")
+            if asks:
+                holder.stdin.close()
+                assert holder.wait(TIMEOUT) == EXIT_LOST
+        eventually(holder.reported_losses, "the loss is logged")
+        holder.stdin.close()
+        assert holder.wait(TIMEOUT) == EXIT_LOST
+    assert holder.reported_losses() == 1, holder.log.read_text()
+    assert name not in client
+
+
+@pytest.mark.parametrize("interface", ["python-lock", "rust-lock", "c-lock"])
+@pytest.mark.parametrize("asks", [True, pytest.param(False, marks=pytest.mark.long)], ids=["asks", "waits"])
+@pytest.mark.full
+def test_a_partitioned_process_holds_no_lock_beside_its_successor(contend, servers, client, name, asks):
+    with ThrottlingProxy(servers[0].port, math.inf) as proxy:
+        holder = contend(ttl=SHORT_TTL, proxy=proxy)
+        token = holder.wait_until_held()
+        with proxy.paused(), Lock(client, name, TTL) as successor:
+            assert successor.token > token
+            if not asks:
+                eventually(holder.reported_losses, "the loss is logged during the partition")
+            holder.stdin.close()
+            assert holder.wait(TIMEOUT) == EXIT_LOST, holder.log.read_text()
+    assert holder.reported_losses() == 1, holder.log.read_text()

@@ -58,6 +58,27 @@ static raft_status hold(raft_lock *lock)
     return RAFT_OK;
 }
 
+/* Holds a plain lease or a lock until the end of the input. Only then asks whether it is still held. */
+static bool lasts_until_end_of_input(bool is_lock, const char *name, uint32_t ttl_ms)
+{
+    raft_lock *lock = NULL;
+    raft_lease *lease = NULL;
+    if (is_lock) {
+        CHECK(!raft_client_campaign(client, name, "v", ttl_ms, 0, &lock));
+    } else {
+        CHECK(!raft_client_lease(client, ttl_ms, 0, &lease));
+        raft_write_options options = {.size = sizeof options, .lease = raft_lease_id(lease)};
+        CHECK(!raft_client_set_text_with(client, name, "v", &options, 0, NULL));
+    }
+    printf("held, token %" PRIu64 "\n", is_lock ? raft_lock_token(lock) : raft_lease_id(lease));
+    fflush(stdout);
+    CHECK(getchar() == EOF);
+    bool is_held = is_lock ? raft_lock_is_held(lock) : raft_lease_is_held(lease);
+    raft_lock_free(lock);
+    raft_lease_free(lease);
+    return is_held;
+}
+
 int main(int count, char **arguments)
 {
     CHECK(count == 7 && !raft_set_log_callback(log_line, NULL, RAFT_LOG_WARN));
@@ -76,6 +97,8 @@ int main(int count, char **arguments)
         CHECK(!raft_client_config_new(&config) && !raft_client_config_set_endpoints(config, endpoint));
         CHECK(!raft_client_open(config, &client));
     }
+    if (!strcmp(mode, "lease") || !strcmp(mode, "lock"))
+        return lasts_until_end_of_input(!strcmp(mode, "lock"), name, ttl_ms) ? 0 : 3;
     if (strstr(mode, "queue")) {
         CHECK(!raft_client_queue(client, &queue));
         CHECK(!raft_queue_campaign(queue, name, "v", ttl_ms, timeout_ms, NULL));

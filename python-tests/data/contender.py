@@ -79,6 +79,25 @@ async def run_async() -> int:
     return code
 
 
+def hold_lease() -> int:
+    with RaftClient(endpoints) as client, client.lease(ttl) as lease:
+        client.set(name, "v", lease=lease)
+        print(f"held, token {lease.id}", flush=True)
+        exit_codes.get()
+        return 3 if lease.is_lost else 0
+
+
+def hold_lock() -> int:
+    with RaftClient(endpoints) as client:
+        election = Election(client, name, ttl)
+        report(election, election.campaign("v"))
+        exit_codes.get()
+        is_held = election.is_leader
+        election.resign()
+        return 0 if is_held else 3
+
+
 logging.basicConfig()
 threading.Thread(target=lambda: (os.read(0, 1), exit_codes.put(0)), daemon=True).start()
-sys.exit(asyncio.run(run_async()) if mode == "async" else run_blocking())
+run = {"async": lambda: asyncio.run(run_async()), "lease": hold_lease, "lock": hold_lock}
+sys.exit(run.get(mode, run_blocking)())

@@ -9,7 +9,7 @@ use std::time::Duration;
 use raft_node::client::{Client, ClientConfig};
 use raft_node::lock::LockOptions;
 use raft_node::machine::Machine;
-use raft_node::store::Store;
+use raft_node::store::{SetOptions, Store};
 use raft_node::{Config, Failure, FailureCode, NodeBuilder};
 use tokio::sync::watch;
 
@@ -23,13 +23,35 @@ async fn lead(store: Store, name: &str, options: LockOptions, cancel: impl Async
     }
 }
 
+/// Holds a plain lease or a lock until `end` is ready. Only then asks whether it is still held.
+async fn hold(
+    store: Store,
+    mode: &str,
+    name: &str,
+    ttl: Duration,
+    end: impl Future<Output = ()>,
+) -> Result<(), Failure> {
+    if mode == "lock" {
+        let lock = store.lock(name, LockOptions::default().ttl(ttl)).await?;
+        println!("held, token {}", lock.token());
+        end.await;
+        return if lock.is_held() { lock.release().await } else { Err(lock.lost().await) };
+    }
+    let lease = store.lease(ttl).await?;
+    store.set_with(name, "v", SetOptions::default().lease(lease.id())).await?;
+    println!("held, token {}", lease.id());
+    end.await;
+    if lease.is_held() { lease.release().await } else { Err(lease.lost().await) }
+}
+
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<ExitCode, Box<dyn Error>> {
     tracing_subscriber::fmt().with_max_level(tracing::Level::WARN).init();
     let [_, mode, port, peers, name, ttl_ms, timeout_ms] = &std::env::args().collect::<Vec<_>>()[..] else {
-        return Err("usage: contender client|node PORT PEERS NAME TTL_MS TIMEOUT_MS".into());
+        return Err("usage: contender client|node|lease|lock PORT PEERS NAME TTL_MS TIMEOUT_MS".into());
     };
-    let mut options = LockOptions::default().ttl(Duration::from_millis(ttl_ms.parse()?));
+    let ttl = Duration::from_millis(ttl_ms.parse()?);
+    let mut options = LockOptions::default().ttl(ttl);
     if timeout_ms != "0" {
         options = options.timeout(Duration::from_millis(timeout_ms.parse()?));
     }
@@ -54,7 +76,12 @@ async fn main() -> Result<ExitCode, Box<dyn Error>> {
         ended
     } else {
         let config = ClientConfig { endpoints: vec![format!("127.0.0.1:{port}")], ..ClientConfig::default() };
-        lead(Client::new(config)?.store(), name, options, || input.closed()).await
+        let store = Client::new(config)?.store();
+        if mode == "client" {
+            lead(store, name, options, || input.closed()).await
+        } else {
+            hold(store, mode, name, ttl, input.closed()).await
+        }
     };
     match ended {
         Ok(()) | Err(Failure { code: FailureCode::Interrupted, .. }) => Ok(ExitCode::SUCCESS),

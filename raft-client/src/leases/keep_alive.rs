@@ -2,8 +2,9 @@
 //!
 //! The cluster starts a lease's TTL when it applies a command that grants or renews it. That is never before
 //! this process has sent the command, so the lease lasts at least its TTL from then on. It may last longer:
-//! only a leader expires leases, and a new leader restarts their TTLs. So a program that only waits for a
-//! lock can keep a lease through an outage of any length.
+//! only a leader expires leases, and time without one does not count. A renewal that succeeds proves that the
+//! lease has never ended. So a lease can outlast an outage of any length, unless the program must stop its
+//! work in time, or has been told that the lease is lost.
 
 use std::future::ready;
 use std::time::Duration;
@@ -57,9 +58,19 @@ impl std::panic::RefUnwindSafe for LeaseState {}
 struct Expiry {
     /// Until when the lease lasts at least, as in [`now`].
     until: Duration,
-    /// Whether the program relies on the lease. Then it must not last longer here than in the cluster.
-    is_relied_on: bool,
+    usage: Usage,
     end: Option<EndReason>,
+}
+
+/// How much the program depends on a lease. It never decreases.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Usage {
+    /// The program only waits with it, and so has nothing to lose.
+    Waiting,
+    /// Its loss is reported. The local deadline ends it only if the program asks while that has passed.
+    InUse,
+    /// It also ends at the local deadline, so that it never lasts longer here than in the cluster.
+    ReliedOn,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -73,12 +84,18 @@ enum EndReason {
 }
 
 impl Expiry {
+    /// Returns the time that is left for the program, which may act on a loss. So that is final.
     fn left(&mut self) -> Duration {
-        let left = self.until.saturating_sub(now());
-        if left.is_zero() && self.is_relied_on && self.end.is_none() {
-            self.end = Some(EndReason::Lost);
+        let left = self.peek();
+        if left.is_zero() && self.usage >= Usage::InUse {
+            self.end.get_or_insert(EndReason::Lost);
         }
-        if self.end.is_some() { Duration::ZERO } else { left }
+        left
+    }
+
+    /// Returns the time that is left, and ends nothing.
+    fn peek(&self) -> Duration {
+        if self.end.is_some() { Duration::ZERO } else { self.until.saturating_sub(now()) }
     }
 }
 
@@ -87,7 +104,7 @@ impl LeaseState {
     #[must_use]
     pub fn new(id: u64, ttl: Duration, ago: Duration) -> LeaseState {
         let until = (now() + ttl).saturating_sub(ago);
-        let state = Mutex::new(Expiry { until, is_relied_on: false, end: None });
+        let state = Mutex::new(Expiry { until, usage: Usage::Waiting, end: None });
         LeaseState {
             id,
             ttl,
@@ -110,39 +127,57 @@ impl LeaseState {
         self.ttl
     }
 
-    /// Returns for how long the lease certainly lasts.
-    pub fn left(&self) -> Duration {
-        // In a forked child, a thread that does not exist there may hold the lock.
-        if !self.process.is_here() {
-            return Duration::ZERO;
-        }
+    /// Runs `step` on the state. If the lease is then over, wakes those that wait for its end.
+    fn update<T>(&self, step: impl FnOnce(&mut Expiry) -> T) -> T {
         let mut state = self.state.lock();
-        let left = state.left();
+        let result = step(&mut state);
         let is_over = state.end.is_some();
         drop(state);
         if is_over {
-            self.over.close(); // so that the program hears of it at once
+            self.over.close();
         }
-        left
+        result
+    }
+
+    /// Returns for how long the lease certainly lasts. If that is zero for a lease in use, it is lost for
+    /// good.
+    pub fn left(&self) -> Duration {
+        // In a forked child, a thread that does not exist there may hold the lock.
+        if self.process.is_here() { self.update(Expiry::left) } else { Duration::ZERO }
+    }
+
+    /// As [`LeaseState::left`], but ends nothing. The program must not act on the result.
+    pub(crate) fn peek(&self) -> Duration {
+        if self.process.is_here() { self.state.lock().peek() } else { Duration::ZERO }
+    }
+
+    /// Reports a loss of the lease from now on. Returns false if it may be over already.
+    pub(crate) fn begin_use(&self) -> bool {
+        self.raise_usage(Usage::InUse)
     }
 
     /// Relies on the lease from now on: once it was not renewed in time, it is lost for good. Returns false
     /// if it may be over already.
     pub fn rely(&self) -> bool {
-        if !self.process.is_here() {
-            return false;
-        }
-        let mut state = self.state.lock();
-        let lasts = !state.left().is_zero();
-        state.is_relied_on |= lasts;
-        lasts
+        self.raise_usage(Usage::ReliedOn)
     }
 
-    /// As [`LeaseState::rely`], but also returns false while too little time is left for a renewal. A lock
-    /// that was acquired then would be lost at once.
+    fn raise_usage(&self, usage: Usage) -> bool {
+        self.process.is_here()
+            && self.update(|state| {
+                let lasts = !state.left().is_zero();
+                if lasts {
+                    state.usage = state.usage.max(usage);
+                }
+                lasts
+            })
+    }
+
+    /// As [`LeaseState::rely`], but a waiter also gets false while too little time is left for a renewal. A
+    /// lock that was acquired then would be lost at once.
     #[doc(hidden)]
     pub fn rely_if_renewable(&self) -> bool {
-        (self.is_relied_on() || self.left() >= self.ttl / 4) && self.rely()
+        (self.is_in_use() || self.left() >= self.ttl / 4) && self.rely()
     }
 
     /// Treats the lease as lost once this key is no longer attached to it. Only the first call counts.
@@ -152,9 +187,9 @@ impl LeaseState {
         }
     }
 
-    /// Whether the program relies on the lease, or did so until its end.
-    pub fn is_relied_on(&self) -> bool {
-        self.process.is_here() && self.state.lock().is_relied_on
+    /// Whether the program uses the lease, or did so until its end. A waiter does not.
+    pub fn is_in_use(&self) -> bool {
+        self.process.is_here() && self.state.lock().usage >= Usage::InUse
     }
 
     /// Whether the lease is no longer renewed.
@@ -169,19 +204,15 @@ impl LeaseState {
 
     /// Stops renewing the lease, because the program releases it. Returns whether it was in time.
     pub fn end(&self) -> bool {
-        if !self.process.is_here() {
-            return false;
-        }
-        let mut state = self.state.lock();
-        state.left();
-        let end = *state.end.get_or_insert(EndReason::Released);
-        drop(state);
-        self.over.close();
-        end == EndReason::Released
+        self.process.is_here()
+            && self.update(|state| {
+                state.left();
+                *state.end.get_or_insert(EndReason::Released) == EndReason::Released
+            })
     }
 
     /// Records that the lease is no longer renewed. Returns whether the program has to be notified, because
-    /// it relied on the lease.
+    /// it used the lease.
     pub fn lose(&self) -> bool {
         self.end_as(EndReason::Lost)
     }
@@ -192,12 +223,10 @@ impl LeaseState {
     }
 
     fn end_as(&self, end: EndReason) -> bool {
-        let mut state = self.state.lock();
-        let end = *state.end.get_or_insert(end);
-        let relied = state.is_relied_on;
-        drop(state);
-        self.over.close();
-        relied && end != EndReason::Released
+        self.update(|state| {
+            let end = *state.end.get_or_insert(end);
+            state.usage >= Usage::InUse && end != EndReason::Released
+        })
     }
 
     /// Waits until the lease is no longer renewed.
@@ -232,7 +261,7 @@ impl LeaseState {
     async fn renew(&self, cluster: &impl LeaseBackend, interval: Duration) {
         // After a slow grant, the next tick may be too late.
         let mut pause =
-            if self.left() < self.ttl / 2 { Duration::ZERO } else { until_next_tick(now(), interval) };
+            if self.peek() < self.ttl / 2 { Duration::ZERO } else { until_next_tick(now(), interval) };
         while let Some(wait) = self.at_most(pause) {
             if timeout(wait, self.ended()).await.is_ok() {
                 break;
@@ -242,7 +271,13 @@ impl LeaseState {
             pause = match self.renew_once(async { cluster.keep(self.id, limit).await }).await {
                 Ok(()) => until_next_tick(now(), interval),
                 Err(failure) if failure.code == FailureCode::LeaseNotFound => break,
-                Err(_) => self.ttl / 20, // there may be a leader again soon
+                Err(failure) => {
+                    if !failure.code.is_transient() {
+                        // A cluster that refuses the renewal is available, so the deadline counts.
+                        self.left();
+                    }
+                    self.ttl / 20 // there may be a leader again soon
+                }
             };
         }
     }
@@ -262,12 +297,8 @@ impl LeaseState {
     /// Returns the time, or what is left of the lease if the program relies on it. `None` if it is over.
     fn at_most(&self, time: Duration) -> Option<Duration> {
         let mut state = self.state.lock();
-        let left = state.left();
-        match state.end {
-            Some(_) => None,
-            None if state.is_relied_on => Some(time.min(left)),
-            None => Some(time),
-        }
+        let limit = if state.usage == Usage::ReliedOn { time.min(state.left()) } else { time };
+        state.end.is_none().then_some(limit)
     }
 }
 
@@ -369,11 +400,55 @@ mod tests {
         assert!(!reported(&lease, Err(FailureCode::NoLeader), wait).await);
     }
 
+    /// Returns a lease in use whose local deadline has passed.
+    fn overdue() -> LeaseState {
+        let lease = begun();
+        assert!(lease.begin_use());
+        lease.state.lock().until = now();
+        lease
+    }
+
+    #[tokio::test]
+    async fn a_lease_in_use_outlasts_an_outage() {
+        let lease = overdue();
+        let outage = lease.keep(&FixedResult(Err(FailureCode::NoLeader)), TTL / 3);
+        tokio::select! {
+            () = outage => panic!("the renewal has stopped"),
+            () = async {
+                sleep(TTL / 4).await;
+                assert!(lease.peek().is_zero());
+                lease.renew_once(ready(Ok(()))).await.unwrap();
+                assert!(!lease.left().is_zero() && lease.end());
+            } => {}
+        }
+    }
+
+    #[tokio::test]
+    async fn a_loss_that_the_program_has_seen_is_final() {
+        let asks: [fn(&LeaseState) -> bool; 3] =
+            [|lease| !lease.left().is_zero(), LeaseState::rely_if_renewable, LeaseState::end];
+        for is_held in asks {
+            let lease = overdue();
+            assert!(!is_held(&lease));
+            timeout(TIMEOUT, lease.ended()).await.unwrap();
+            lease.renew_once(ready(Ok(()))).await.unwrap();
+            assert!(lease.left().is_zero() && lease.lose());
+        }
+    }
+
+    #[tokio::test]
+    async fn a_refused_renewal_ends_a_lease_in_use_at_its_deadline() {
+        let lease = overdue();
+        assert!(reported(&lease, Err(FailureCode::Unauthorized), lease.ended()).await);
+    }
+
     #[tokio::test]
     async fn a_lease_that_the_cluster_revoked_is_reported_as_ended() {
-        let lease = begun();
-        assert!(lease.rely());
-        assert!(reported(&lease, Err(FailureCode::LeaseNotFound), lease.ended()).await);
+        for begin in [LeaseState::rely, LeaseState::begin_use] {
+            let lease = begun();
+            assert!(begin(&lease));
+            assert!(reported(&lease, Err(FailureCode::LeaseNotFound), lease.ended()).await);
+        }
     }
 
     /// A cluster without a leader that reports the time of each renewal request.
@@ -434,7 +509,7 @@ mod tests {
         let requested = |ago| LeaseState::new(1, Duration::from_secs(1000), Duration::from_secs(ago));
         assert!(requested(600).rely_if_renewable());
         let late = requested(900);
-        assert!(!late.rely_if_renewable() && !late.is_relied_on());
+        assert!(!late.rely_if_renewable() && !late.is_in_use());
         assert!(late.rely() && late.rely_if_renewable());
     }
 

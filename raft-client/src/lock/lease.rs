@@ -25,6 +25,9 @@ const REVOKE_RETRY_DELAY: Duration = Duration::from_millis(250);
 
 /// A lease that a background thread renews. Its keys are deleted when it is released, or one TTL after the
 /// process dies. Dropping it releases it in the background.
+///
+/// It outlasts an outage of the cluster, unless [`Lease::is_held`], [`Lease::remaining`] or [`Lease::lost`]
+/// reports a loss meanwhile. Every loss is logged as a warning.
 #[must_use = "dropping the lease deletes its keys"]
 pub struct Lease {
     shared: Arc<Shared>,
@@ -115,7 +118,7 @@ impl Lease {
         self.state().end();
     }
 
-    /// Grants the lease, and relies on it from now on.
+    /// Grants the lease, and reports its loss from now on.
     #[doc(hidden)]
     pub async fn start(&self) -> Result<(), Failure> {
         let store = self.store();
@@ -133,7 +136,7 @@ impl Lease {
                 renewed => renewed?,
             }
         }
-        if self.state().rely() { Ok(()) } else { Err(expired()) }
+        if self.state().begin_use() { Ok(()) } else { Err(expired()) }
     }
 
     /// Creates the lease in the cluster, and starts to renew it.
@@ -179,7 +182,8 @@ impl Lease {
     }
 
     /// Whether the lease is neither lost nor released. It becomes false before the lease can expire, or at
-    /// the next renewal if another process has revoked it. It then stays false.
+    /// the next renewal if another process has revoked it. Once it has returned false, the lease is no longer
+    /// renewed, and it stays false.
     #[must_use]
     pub fn is_held(&self) -> bool {
         !self.remaining().is_zero()
@@ -386,7 +390,7 @@ impl Shared {
     /// Warns once. A waiter has lost nothing, and a shutdown is intended.
     fn log_loss(&self) {
         let state = &self.registration.state;
-        if !state.is_relied_on() || state.is_closed() {
+        if !state.is_in_use() || state.is_closed() {
             return;
         }
         let mut is_logged = self.is_loss_logged.lock();
@@ -405,6 +409,6 @@ impl Drop for Lease {
 
 impl fmt::Debug for Lease {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Lease").field("id", &self.id().0).field("remaining", &self.remaining()).finish()
+        f.debug_struct("Lease").field("id", &self.id().0).field("remaining", &self.state().peek()).finish()
     }
 }

@@ -204,11 +204,13 @@ class Store(BlockingCalls):
         """Creates a lease for use in a `with` block. Keys that are set with it are deleted when it ends.
 
         The lease is kept alive until the end of the block, whatever else the program does meanwhile. If this
-        process dies, or cannot reach the cluster for `ttl` seconds, the lease expires.
+        process dies, or is partitioned from the cluster for `ttl` seconds, the lease expires. It outlasts an
+        outage of the whole cluster, unless `on_lost` or `is_lost` reports a loss meanwhile, or its object is
+        gone. Every loss is logged as a warning.
 
         Args:
             ttl: the time to live in seconds.
-            on_lost: called in another thread if the lease may have been lost.
+            on_lost: called in another thread as soon as the lease may be lost, which ends its renewal.
         """
         return Lease(self, ttl, on_lost)
 
