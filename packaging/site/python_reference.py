@@ -17,7 +17,7 @@ from typing import Any
 from raft_py import RaftClient
 
 MODULES = ["raft_py", "raft_py.batteries", "raft_py.database", "raft_py.deterministic", "raft_py.testing"]
-LISTED_FIRST = ["RaftClient", "AsyncRaftClient", "RaftNode"]
+LISTED_FIRST = ["RaftClient", "AsyncRaftClient", "AsyncStore", "RaftNode"]
 INTRODUCTION = """\
 The public classes, methods and functions of `raft_py`. For an introduction, see the
 [Python guide](../libraries/python.md)."""
@@ -57,7 +57,7 @@ def signature(name: str, function: Any) -> str:
             parts.append("*")
         part = str(parameter.replace(annotation=parameter.empty, default=parameter.empty))
         if isinstance(parameter.annotation, str):
-            part += f": {parameter.annotation}".replace("AsyncStore", "AsyncRaftClient")  # its only subclass
+            part += f": {parameter.annotation}"
         if parameter.default is not parameter.empty:
             # The repr of a sentinel contains its address.
             part += " = " + re.sub(r"^(<.*>|Ellipsis)$", "...", repr(parameter.default))

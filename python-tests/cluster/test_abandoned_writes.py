@@ -135,6 +135,10 @@ def cancel_embedded_call(target, key, value):
     wait_for(call_async(target.shared.set, key, "v" * len(value)))
 
 
+def cancel_node_call(target, key, value):
+    wait_for(target.embedded.aio.set(key, value))
+
+
 # The ways to give up, by the key that each writes.
 WAYS = {
     "closed-http": close_http,
@@ -145,6 +149,7 @@ WAYS = {
     "cancelled-put": cancel_put,
     f"cancelled-campaign/{LEASE}": cancel_campaign,
     "cancelled-embedded": cancel_embedded_call,
+    "cancelled-aio": cancel_node_call,
 }
 
 
@@ -182,7 +187,7 @@ def target(make_cluster):
 def give_up_in_every_way(target, value):
     ways = list(WAYS.items())
     # A node may treat a larger burst differently.
-    for some in (ways[:4], ways[4:]):
+    for some in (ways[:4], ways[4:8], ways[8:]):
         with ThreadPoolExecutor(len(some)) as pool:
             for call in [pool.submit(way, target, key, value) for key, way in some]:
                 call.result()

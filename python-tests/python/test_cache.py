@@ -1,12 +1,14 @@
 """`Cache` follows a prefix through forks, compaction and outages, and reports when it is stale."""
 
 import asyncio
+import math
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
 from raft_harness import TIMEOUT, Cluster, eventually
+from raft_harness.ports import free_ports
 from raft_harness.python_binding import run, solo
 from raft_py import (
     AsyncCache,
@@ -16,6 +18,7 @@ from raft_py import (
     Key,
     NotRunningError,
     RaftClient,
+    RaftError,
     RaftNode,
 )
 from raft_py.testing import RaftCluster
@@ -219,3 +222,27 @@ def test_a_closed_cache_can_be_started_again(node: RaftNode) -> None:
 
     for n in range(2):
         asyncio.run(lifespan(n))
+
+
+@pytest.mark.parametrize("is_async", [True, pytest.param(False, marks=pytest.mark.full)])
+def test_a_start_can_wait_for_the_cluster_until_the_cache_is_closed(is_async: bool) -> None:
+    def start(cache: Cache | AsyncCache, **options: float) -> asyncio.Future[Cache | AsyncCache]:
+        call = cache.start(**options) if is_async else asyncio.to_thread(cache.start, **options)
+        return asyncio.ensure_future(call)
+
+    async def main() -> None:
+        flags, closed, impatient = ((AsyncCache if is_async else Cache)(client, "f/") for _ in range(3))
+        starting, given_up = (start(cache, retry_for=math.inf) for cache in (flags, closed))
+        for options in ({}, {"retry_for": 0.5}):
+            with pytest.raises(RaftError):
+                await start(impatient, **options)
+        closed.close()
+        with pytest.raises(NotRunningError, match="is closed"):
+            await asyncio.wait_for(given_up, TIMEOUT)
+        with RaftNode("a", port, single=True, ephemeral=True):
+            assert await asyncio.wait_for(starting, TIMEOUT) is flags
+            assert dict(flags) == {}
+
+    (port,) = free_ports(1)
+    with RaftClient([f"127.0.0.1:{port}"], timeout=0.5) as client:
+        asyncio.run(main())
