@@ -14,9 +14,11 @@ import pytest
 import raft_py
 from raft_harness import TIMEOUT
 from raft_harness.example_ports import on_free_ports
+from raft_harness.process import REPOSITORY
 from raft_py import AsyncRaftClient, Barrier, Counter, Key, Prefix, Queue, RaftClient
 from raft_py.testing import RaftCluster
 
+SERVICE = REPOSITORY / "examples/python/service.py"
 # They import packages that are not installed on every version of Python.
 ADAPTERS = ("raft_py.celery", "raft_py.django", "raft_py.flask", "raft_py.limits", "raft_py._adapters.celery")
 MODULES = ["raft_py", *(module.name for module in pkgutil.walk_packages(raft_py.__path__, "raft_py."))]
@@ -121,7 +123,7 @@ def test_stubtest(tmp_path: Path) -> None:
 PROGRAM = """
 from typing import Any, TypedDict, assert_type
 from raft_py import AsyncQueue, AsyncRaftClient, Cache, Election, Item, Queue, RaftClient, RaftNode, Status
-from raft_py import Batch
+from raft_py import AsyncCache, AsyncStore, Batch
 from raft_py.batteries import ReplCounter, ReplDict, ReplList, ReplPriorityQueue, ReplQueue
 from raft_py.testing import RaftCluster
 
@@ -169,6 +171,13 @@ def use(node: RaftNode, client: RaftClient) -> int:
 async def use_async(client: AsyncRaftClient) -> list[str]:
     async with client as open_client:
         return await open_client.keys("a")
+
+async def use_any_store(store: AsyncStore) -> int:
+    async with await AsyncCache(store, "flags/").start(retry_for=60) as flags:
+        return await store.set("n", len(flags))
+
+async def use_awaited_node(node: RaftNode, client: AsyncRaftClient) -> int:
+    return await use_any_store(node.aio) + await use_any_store(client)
 """
 
 
@@ -176,7 +185,7 @@ async def use_async(client: AsyncRaftClient) -> list[str]:
 @pytest.mark.deadline(600)
 def test_mypy_strict_as_a_user_runs_it(tmp_path: Path) -> None:
     (tmp_path / "good.py").write_text(PROGRAM)
-    done = _mypy("mypy", "--strict", "--cache-dir=cache", "good.py", directory=tmp_path)
+    done = _mypy("mypy", "--strict", "--cache-dir=cache", "good.py", SERVICE, directory=tmp_path)
     assert done.returncode == 0, done.stdout + done.stderr
     wrong = PROGRAM.replace('b"x"', "object()").replace("-> list[str]", "-> list[int]")
     wrong = wrong.replace("by=2", "by=[]")
