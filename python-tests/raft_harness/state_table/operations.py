@@ -107,6 +107,12 @@ PYTHON = {
     "local_read": Operation(NOTES, lambda node, _: node.notes.tags()),
     "database_local_read": Operation(ROWS, lambda node, _: node.rows.tags()),
     "set": Operation(WRITES, lambda node, tag: node.raft.set(tag, 1), "store", lambda node: node.raft.keys()),
+    "awaited_set": Operation(
+        WRITES,
+        lambda node, tag: asyncio.run(node.raft.aio.set(tag, 1)),
+        "store",
+        lambda node: node.raft.keys(),
+    ),
     "keys": Operation(READS, lambda node, _: node.raft.keys(), reads="store"),
     "stale_keys": Operation(
         STALE_READS, lambda node, _: node.raft.keys(consistency="stale"), reads="store", is_stale=True
