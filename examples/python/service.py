@@ -12,7 +12,6 @@ The data is in ./raft-data.
 import asyncio
 import json
 import logging
-import math
 import os
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable
@@ -99,8 +98,8 @@ async def repeat(step: Callable[[], Awaitable[None]], stopping: asyncio.Event) -
 @asynccontextmanager
 async def lifespan(_app: FastAPI) -> AsyncIterator[None]:
     with node:
-        # The first host waits here until a second one has started.
-        async with await flags.start(retry_for=math.inf):
+        # The first host waits here for the others. Not for ever, because uvicorn defers Ctrl-C meanwhile.
+        async with await flags.start(retry_for=120):
             stopping = asyncio.Event()
             steps = register, follow_flags, schedule
             tasks = [asyncio.create_task(repeat(step, stopping)) for step in steps]
