@@ -8,8 +8,9 @@ from __future__ import annotations
 import json
 import math
 from base64 import b64decode, b64encode
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
+from json.encoder import encode_basestring_ascii
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, Union
 from urllib.parse import quote
 
@@ -87,9 +88,14 @@ def value_text(value: Any) -> str:
 
 
 def _object(**fields: str | None) -> str:
-    """Joins fields whose values are JSON. Leaves out those that are None."""
+    """Joins fields whose values are JSON. Leaves out those that are None. Frequent requests format their text
+    directly, which takes a fraction of the time."""
     given = [f'"{name.rstrip("_")}":{text}' for name, text in fields.items() if text is not None]
     return "{" + ",".join(given) + "}"
+
+
+def _json(value: Any) -> str:
+    return str(value) if type(value) is int else json.dumps(value)
 
 
 def _checked(what: str, given: str) -> str:
@@ -123,12 +129,12 @@ def _base64(key: str) -> str:
         raise _surrogate_error("key", key) from None
 
 
-def _key_fields(key: str) -> dict[str, str]:
+def _key_field(key: str) -> str:
     try:
         _checked("key", key).encode()
     except UnicodeEncodeError:
-        return {"key_base64": f'"{_base64(key)}"'}
-    return {"key": json.dumps(key)}
+        return f'"key_base64":"{_base64(key)}"'
+    return f'"key":{encode_basestring_ascii(key)}'
 
 
 def checked_seconds(name: str, seconds: float) -> float:
@@ -163,11 +169,10 @@ def lease_id(lease: AnyLease) -> int:
         ) from None
 
 
-def _expiry_fields(ttl: float | None, lease: AnyLease | None) -> dict[str, str | None]:
-    return {
-        "ttl_ms": None if ttl is None else str(milliseconds(ttl)),
-        "lease": None if lease is None else str(lease_id(lease)),
-    }
+def _expiry_fields(ttl: float | None, lease: AnyLease | None) -> str:
+    """Each field begins with a comma."""
+    fields = "" if ttl is None else f',"ttl_ms":{milliseconds(ttl)}'
+    return fields if lease is None else f'{fields},"lease":{lease_id(lease)!s}'
 
 
 class Condition:
@@ -187,7 +192,7 @@ class Condition:
 
 def holds_lock(key: str, token: int, lease: int) -> Condition:
     """Holds until the key of a lock is deleted or detached from its lease."""
-    return Condition(_object(**_key_fields(key), created=str(token), lease=str(lease)))
+    return Condition(f'{{{_key_field(key)},"created":{token},"lease":{lease}}}')
 
 
 class Operation:
@@ -209,13 +214,13 @@ class Property:
     __slots__ = ("_name", "_where")
     __hash__ = None  # type: ignore[assignment]
 
-    def __init__(self, where: dict[str, str], name: str) -> None:
+    def __init__(self, where: str, name: str) -> None:
         self._where = where
         self._name = name
 
     def _compare(self, how: str, other: Any) -> Condition:
-        text = value_text(other) if self._name == "value" else json.dumps(other)
-        return Condition(_object(**self._where, **{self._name: f'{{"{how}":{text}}}'}))
+        text = value_text(other) if self._name == "value" else _json(other)
+        return Condition(f'{{{self._where},"{self._name}":{{"{how}":{text}}}}}')
 
     def __eq__(self, other: object) -> Condition:  # type: ignore[override]
         return self._compare("equal", other)
@@ -230,23 +235,24 @@ class Property:
         return self._compare("greater", other)
 
     def __repr__(self) -> str:
-        return f"<Property {self._name} of {_object(**self._where)}>"
+        return f"<Property {self._name} of {{{self._where}}}>"
 
 
 class _Keys:
     __slots__ = ("_where",)
 
-    _where: dict[str, str]
+    _where: str
+    """The JSON field that selects the keys."""
 
     @property
     def exists(self) -> Condition:
         """Holds if the key is set."""
-        return Condition(_object(**self._where, present="true"))
+        return Condition(f'{{{self._where},"present":true}}')
 
     @property
     def absent(self) -> Condition:
         """Holds if the key is not set. For a prefix: if no key starts with it."""
-        return Condition(_object(**self._where, absent="true"))
+        return Condition(f'{{{self._where},"absent":true}}')
 
     @property
     def revision(self) -> Property:
@@ -275,10 +281,10 @@ class _Keys:
 
     def delete(self) -> Operation:
         """Deletes. Its result is the number of deleted keys."""
-        return Operation(_object(delete=_object(**self._where)), _count)
+        return Operation(f'{{"delete":{{{self._where}}}}}', _count)
 
     def __repr__(self) -> str:
-        return f"<{type(self).__name__} {_object(**self._where)}>"
+        return f"<{type(self).__name__} {{{self._where}}}>"
 
 
 class Key(_Keys):
@@ -294,21 +300,21 @@ class Key(_Keys):
     __slots__ = ()
 
     def __init__(self, key: str) -> None:
-        self._where = _key_fields(key)
+        self._where = _key_field(key)
 
     def set(self, value: Any, *, ttl: float | None = None, lease: AnyLease | None = None) -> Operation:
         """Sets the key. Its result is the key's revision."""
-        text = _object(**self._where, value=value_text(value), **_expiry_fields(ttl, lease))
-        return Operation(_object(set=text), _revision)
+        fields = f'{self._where},"value":{value_text(value)}{_expiry_fields(ttl, lease)}'
+        return Operation(f'{{"set":{{{fields}}}}}', _revision)
 
     def increment(self, by: int = 1) -> Operation:
         """Adds to the integer at the key. Its result is the new number."""
-        return Operation(_object(increment=_object(**self._where, by=json.dumps(by))), _number)
+        return Operation(f'{{"increment":{{{self._where},"by":{_json(by)}}}}}', _number)
 
     def get(self, *, model: type | None = None) -> Operation:
         """Reads the key. Its result is a `KeyValue`, or None."""
         _models.check(model)
-        return Operation(_object(get=_object(**self._where)), lambda found: _first(_items(found, model)))
+        return Operation(f'{{"get":{{{self._where}}}}}', lambda found: _first(_items(found, model)))
 
 
 class Prefix(_Keys):
@@ -318,12 +324,12 @@ class Prefix(_Keys):
     __slots__ = ()
 
     def __init__(self, prefix: str) -> None:
-        self._where = {"prefix": _prefix(prefix)}
+        self._where = f'"prefix":{_prefix(prefix)}'
 
     def get(self, *, model: type | None = None) -> Operation:
         """Reads the keys. Its result is a list of `KeyValue`."""
         _models.check(model)
-        return Operation(_object(get=_object(**self._where)), lambda found: _items(found, model))
+        return Operation(f'{{"get":{{{self._where}}}}}', lambda found: _items(found, model))
 
 
 def _revision(response: Any) -> int:
@@ -389,22 +395,24 @@ def _first(items: list[KeyValue]) -> KeyValue | None:
 
 
 def _if(if_absent: bool, if_revision: int | None, if_value: Any) -> str | None:
-    conditions = _object(
+    if not if_absent and if_revision is None and if_value is ...:
+        return None
+    return _object(
         absent="true" if if_absent else None,
-        revision=None if if_revision is None else json.dumps(if_revision),
+        revision=None if if_revision is None else _json(if_revision),
         value=None if if_value is ... else f'{{"equal":{value_text(if_value)}}}',
     )
-    return None if conditions == "{}" else conditions
 
 
 def _write(
-    name: str, key: str, condition: str | None, read: Callable[[Any], T], **fields: str | None
+    name: str, key: str, condition: str | None, read: Callable[[Any], T], fields: str = ""
 ) -> Request[T]:
-    where = _key_fields(key)
-    body = operation = _object(**where, **fields)
+    """Each of the `fields` begins with a comma."""
+    where = _key_field(key)
+    body = operation = f"{{{where}{fields}}}"
     if condition is not None:
-        body = _object(**where, **fields, if_=condition)
-        condition = f"{_object(**where)[:-1]},{condition[1:]}"
+        body = f'{{{where}{fields},"if":{condition}}}'
+        condition = f"{{{where},{condition[1:]}"
     return Request("POST", f"/api/{name}", body, read, KeyWrite(key, f'{{"{name}":{operation}}}', condition))
 
 
@@ -419,7 +427,9 @@ def set_(
 ) -> Request[int]:
     """Sets a key. Returns its revision."""
     condition = _if(if_absent, if_revision, if_value)
-    return _write("set", key, condition, _revision, value=value_text(value), **_expiry_fields(ttl, lease))
+    return _write(
+        "set", key, condition, _revision, f',"value":{value_text(value)}{_expiry_fields(ttl, lease)}'
+    )
 
 
 def join_queue(prefix: str, value: Any, lease: int) -> Request[tuple[int, bool]]:
@@ -453,7 +463,7 @@ def delete(
 
 def increment(key: str, by: int) -> Request[int]:
     """Adds to a number. Returns the new one."""
-    return _write("increment", key, None, _number, by=json.dumps(by))
+    return _write("increment", key, None, _number, f',"by":{_json(by)}')
 
 
 def transact(
@@ -481,7 +491,7 @@ def transact(
     if fences:
         # The first branch stays in the outer transaction, where its deletes count towards the quota.
         else_ = f"[{_object(txn=_object(if_=_joined(fences), then=else_))}]"
-    body = _object(if_=_joined([*fences, *conditions]), then=_joined(then), else_=else_)
+    body = f'{{"if":{_joined([*fences, *conditions])},"then":{_joined(then)},"else":{else_}}}'
     return Request("POST", "/api/txn", body, read)
 
 
@@ -495,16 +505,18 @@ def _fences(fence: Condition | Iterable[Condition]) -> list[Condition]:
 def first_match(branches: Iterable[tuple[list[Condition], list[Operation]]]) -> Operation:
     """Runs the first branch whose conditions hold, by nested transactions. Its result is the list of that
     branch's results, or None."""
-    (conditions, then), *others = branches
-    otherwise = [first_match(others)] if others else []
+    given = list(branches)
 
     def read(response: Any) -> Any:
-        if response["succeeded"]:
-            return [operation._read(result) for operation, result in zip(then, response["results"])]
-        return otherwise[0]._read(response["results"][0]) if otherwise else None
+        for position, (_, then) in enumerate(given):
+            if position:
+                response = response["results"][0]
+            if response["succeeded"]:
+                return [operation._read(result) for operation, result in zip(then, response["results"])]
+        return None
 
-    body = _object(if_=_joined(conditions), then=_joined(then), else_=_joined(otherwise))
-    return Operation(_object(txn=body), read)
+    starts = [f'{{"txn":{{"if":{_joined(tests)},"then":{_joined(then)},"else":[' for tests, then in given]
+    return Operation("".join(starts) + "]}}" * len(given), read)
 
 
 def _check_complete(results: list[dict[str, Any]]) -> None:
@@ -518,13 +530,15 @@ def _check_complete(results: list[dict[str, Any]]) -> None:
         )
 
 
-def _flattened(results: list[dict[str, Any]]) -> Iterator[dict[str, Any]]:
+def _flattened(results: list[dict[str, Any]]) -> list[dict[str, Any]]:
     """Replaces each nested transaction by the results of its operations."""
+    flat = []
     for result in results:
         if "results" in result:
-            yield from _flattened(result["results"])
+            flat += _flattened(result["results"])
         else:
-            yield result
+            flat.append(result)
+    return flat
 
 
 def _listed(parts: Iterable[T], kind: type[T]) -> list[T]:
