@@ -11,7 +11,7 @@ from raft_harness import TIMEOUT, MakeCluster, etcd_data
 from raft_harness.cli import raft_server, run_client
 from raft_harness.cli_fixtures import Cli
 from raft_harness.job_queues import fail_celery_task, fail_job
-from raft_py import Key, Queue, RaftClient
+from raft_py import Key, Prefix, Queue, RaftClient
 
 CELERY_COLUMNS = ["QUEUE", "WAITING", "UNACKNOWLEDGED", "DELAYED"]
 
@@ -50,6 +50,46 @@ def test_a_failed_job_is_shown_retried_and_discarded(client_cli: Cli, client: Ra
     assert (queue.get(0), queue.get(0), client.keys("mail/errors/")) == (b"ann", "waiting", [])
     assert client_cli.ok("queue", "jobs", "mail") == "mail has no failed jobs\n"
     assert "no queue mial" in client_cli.run("queue", "jobs", "mial").err
+
+
+def test_all_failed_jobs_are_retried_or_discarded(client_cli: Cli, client: RaftClient) -> None:
+    queue = fail_job(client, "mail", b"\xff")
+    client.txn([], [Key(f"mail/failed/{n:020}").set(n) for n in range(2, 503)])
+    before = client.set(f"mail/items/{7:020}", "another job")
+    assert client_cli.ok("queue", "retry", "mail", "--all") == "requeued 501 jobs of the queue mail\n"
+    assert client.set("mark", 0) - before < 10
+    assert (queue.get(0), queue.get(0), client.keys("mail/errors/")) == (b"\xff", 2, [])
+    assert client_cli.ok("queue", "discard", "mail", "--all") == "discarded 1 job of the queue mail\n"
+    assert client_cli.json("queue", "discard", "mail", "--all")["count"] == 0
+    assert counts(client_cli) == {"mail": (500, 0, 0, 0)}
+    assert "no queue mial" in client_cli.run("queue", "retry", "mial", "--all").err
+    assert [client_cli.run("queue", "discard", "mail", *rest).code for rest in ([], ["1", "--all"])] == [2, 2]
+
+
+def test_the_keys_of_a_nested_queue_are_not_failed_jobs(client_cli: Cli, client: RaftClient) -> None:
+    fail_job(client, "mail", "outer")
+    fail_job(client, "mail/failed", "inner").put("waiting")
+    assert counts(client_cli) == {"mail": (0, 0, 0, 1), "mail/failed": (1, 0, 0, 1)}
+    assert [job["preview"] for job in client_cli.json("queue", "jobs", "mail")["jobs"]] == ['"outer"']
+    assert "no failed job last" in client_cli.run("queue", "discard", "mail", "last").err
+    assert client_cli.json("queue", "discard", "mail", "--all")["count"] == 1
+    assert counts(client_cli) == {"mail": (0, 0, 0, 0), "mail/failed": (1, 0, 0, 1)}
+
+
+@pytest.mark.full
+def test_large_failed_jobs_are_retried_in_several_writes(client_cli: Cli, client: RaftClient) -> None:
+    for number in range(5):
+        client.set(f"mail/failed/{number:020}", "x" * 400_000)
+    assert client_cli.json("queue", "retry", "mail", "--all")["count"] == 5
+    assert len({item.revision for item in client.txn([], [Prefix("mail/items/").get()]).results[0]}) == 3
+
+
+@pytest.mark.full
+def test_all_failed_jobs_are_retried_in_a_full_store(make_cluster: MakeCluster) -> None:
+    node = make_cluster(1, arguments=["--max-keys", "10"]).start()[0]
+    with RaftClient([node.address], timeout=TIMEOUT) as client:
+        client.txn([], [Key(f"mail/failed/{n:020}").set(n) for n in range(10)])
+    assert run_client(node.address, "queue", "retry", "mail", "--all").out.startswith("requeued 10 jobs")
 
 
 @pytest.mark.full

@@ -25,6 +25,18 @@ impl QueueLayout {
     const DELAYED: &'static str = job_queue::DELAYED;
     #[classattr]
     const ID_DIGITS: usize = job_queue::ID_DIGITS;
+    #[classattr]
+    const ID_START: &'static str = job_queue::ID_START;
+    #[classattr]
+    const FAILED_JOBS_PER_WRITE: usize = job_queue::FAILED_JOBS_PER_WRITE;
+    #[classattr]
+    const FAILED_BYTES_PER_WRITE: usize = job_queue::FAILED_BYTES_PER_WRITE;
+
+    /// Whether the rest of a key among the failed jobs is the ID of one.
+    #[staticmethod]
+    fn is_failed_job(job: &[u8]) -> bool {
+        job_queue::is_failed_job(job)
+    }
 
     /// Returns the transaction that retries or discards a failed job.
     #[staticmethod]

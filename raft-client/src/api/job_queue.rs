@@ -1,5 +1,5 @@
-//! The keys of a job queue, and the rule for retrying a failed job. Python, the CLI and the dashboard share
-//! them. A job's key is the queue's name, one of the folders below, and the job's ID.
+//! The keys of a job queue, and the rules for failed jobs. Python, the CLI and the dashboard share them.
+//! A job's key is the queue's name, one of the folders below, and the job's ID.
 
 use super::value::string_to_json;
 
@@ -21,6 +21,25 @@ pub const LAST: &str = "/last";
 pub const DELAYED: &str = "delayed";
 /// An ID is the job's number, padded with zeros to this length, so that IDs sort like numbers.
 pub const ID_DIGITS: usize = 20;
+/// How the IDs that producers assign begin. If all keys in [`FAILED`] do, their count is that of the jobs.
+pub const ID_START: &str = "0000";
+/// The most failed jobs that one write retries or discards.
+pub const FAILED_JOBS_PER_WRITE: usize = 500;
+/// The most bytes of such a write, unless it has only one job.
+pub const FAILED_BYTES_PER_WRITE: usize = 1 << 20;
+
+/// Whether the rest of a key in [`FAILED`] is the ID of a job. A queue that is named `NAME/failed` also has
+/// its keys there.
+#[must_use]
+pub fn is_failed_job(id: &[u8]) -> bool {
+    let folders = [ITEMS, CLAIMS, ATTEMPTS, FAILED, ERRORS, "/waiters/", "/producers/"];
+    let is_named = |segment: &[u8], part: &str| segment == part.trim_matches('/').as_bytes();
+    let mut segments = id.rsplit(|byte| *byte == b'/');
+    let name = segments.next().unwrap_or_default();
+    let folder = segments.next().unwrap_or_default();
+    let is_in_folder = !name.is_empty() && folders.iter().any(|part| is_named(folder, part));
+    !is_in_folder && !is_named(name, LAST)
+}
 
 /// Splits the key of a job into the queue's name, the folder and the ID.
 #[must_use]

@@ -256,6 +256,11 @@ class QueueLayout:
     LAST: str
     DELAYED: str
     ID_DIGITS: int
+    ID_START: str
+    FAILED_JOBS_PER_WRITE: int
+    FAILED_BYTES_PER_WRITE: int
+    @staticmethod
+    def is_failed_job(job: bytes) -> bool: ...
     @staticmethod
     def resolve_failed_job(queue: str, job: str, revision: int, retry_value: str | None) -> str: ...
 

@@ -70,6 +70,11 @@ def set_with_lease(key: Key, value: Any, ttl: float) -> Operation:
     return Operation(key.set(value, ttl=ttl)._text, operator.itemgetter("revision", "lease"))
 
 
+def text_of(operation: Operation) -> str:
+    """Returns an operation's JSON, for one that has another result."""
+    return operation._text
+
+
 def set_each(prefix: str, items: Iterable[tuple[str, str]], ttl: float | None) -> str:
     """Returns the operations that set many keys, joined by commas, at a fraction of the cost of `Key.set`.
     An item is the digits that follow the prefix, and a result of `value_text`."""

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import re
 from collections.abc import Iterable, Iterator
 from typing import Any
 
@@ -12,25 +11,20 @@ from raft_py._errors import BadRequestError, TooLargeError
 from raft_py._kv import requests
 from raft_py._kv.recipe_io import Deadline, RecipeIo
 from raft_py._kv.requests import Key, Page, Request
+from raft_py._native import QueueLayout
 from raft_py._recipes import queue_requests
 from raft_py._recipes.queue_requests import ERRORS, FAILED
 from raft_py._recipes.queue_search import delete_orphans
 from raft_py._recipes.recipe_algorithms import list_keys
 from raft_py._types import FailedJob, KeyValue
 
-_JOBS_PER_WRITE = 500
-_BYTES_PER_WRITE = 1 << 20
-# How the IDs that producers assign begin, with the zeros that pad them.
-_ID_START = "0000"
-# How the keys of a queue end. One that is named `NAME/failed` has them among the failed jobs of `NAME`.
-_KEY_OF_QUEUE = re.compile(r"/(last|(items|claims|attempts|failed|errors|waiters|producers)/[^/]+)$")
-
 
 async def count(io: RecipeIo, name: str, revision: int) -> int:
     """Counts the failed jobs at a revision. It lists them only if other keys are among them."""
     prefix = name + FAILED
     keys = await io.send(queue_requests.count_keys(prefix, revision))
-    if not keys or keys == await io.send(queue_requests.count_keys(prefix + _ID_START, revision)):
+    numbered = queue_requests.count_keys(prefix + QueueLayout.ID_START, revision)
+    if not keys or keys == await io.send(numbered):
         return keys
     jobs = 0
     page = Page([], prefix, revision)
@@ -61,7 +55,7 @@ async def failed(io: RecipeIo, name: str, model: type | None) -> list[FailedJob[
 
 def _is_failed_job(name: str, key: str) -> bool:
     """Whether a key among the failed jobs is one, instead of a key of a queue that is named like them."""
-    return not _KEY_OF_QUEUE.search(key, len(name + FAILED) - 1)
+    return QueueLayout.is_failed_job(key.removeprefix(name + FAILED).encode(errors="surrogateescape"))
 
 
 def _is_job_number(job: str) -> bool:
@@ -111,7 +105,8 @@ def _batches(transactions: Iterable[Request[bool]]) -> Iterator[list[Request[boo
     size = 0
     for transaction in transactions:
         length = len(transaction.body.encode())
-        if batch and (len(batch) == _JOBS_PER_WRITE or size + length > _BYTES_PER_WRITE):
+        is_full = len(batch) == QueueLayout.FAILED_JOBS_PER_WRITE
+        if is_full or (batch and size + length > QueueLayout.FAILED_BYTES_PER_WRITE):
             yield batch
             batch = []
             size = 0

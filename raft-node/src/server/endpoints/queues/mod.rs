@@ -5,7 +5,9 @@ mod scan;
 
 use std::collections::BTreeSet;
 
-use raft_client::api::job_queue::{FAILED, ID_DIGITS, ITEMS, LAST, resolve_failed_job, split_key};
+use raft_client::api::job_queue::{
+    FAILED, ID_DIGITS, ID_START, ITEMS, LAST, is_failed_job, resolve_failed_job, split_key,
+};
 use raft_core::kv::{Excerpt, Keys, Listing, ListingContent};
 use raft_core::types::LogIndex;
 use serde::{Deserialize, Serialize};
@@ -182,8 +184,24 @@ async fn count(reader: Reader<'_>, name: String) -> Result<QueueCounts, RequestE
     };
     visit_items(reader, &name, None, false, add).await?;
     let waiting = reader.count(&format!("{name}{ITEMS}")).await?.saturating_sub(running + delayed);
-    let failed = reader.count(&format!("{name}{FAILED}")).await?;
+    let failed = count_failed(reader, &name).await?;
     Ok(QueueCounts { celery: is_celery_queue(reader, &name).await, name, waiting, running, delayed, failed })
+}
+
+/// Visits the keys only if some of them may not be jobs.
+async fn count_failed(reader: Reader<'_>, name: &str) -> Result<u64, RequestError> {
+    let prefix = format!("{name}{FAILED}");
+    let keys = reader.count(&prefix).await?;
+    if keys == 0 || keys == reader.count(&format!("{prefix}{ID_START}")).await? {
+        return Ok(keys);
+    }
+    let mut jobs = 0;
+    let mut failed = reader.scan(prefix, None);
+    while let Some((id, _)) = failed.peek().await? {
+        jobs += u64::from(is_failed_job(id.as_bytes()));
+        failed.batch.pop_front();
+    }
+    Ok(jobs)
 }
 
 /// `GET /api/queues/jobs`.
@@ -202,9 +220,11 @@ pub(super) async fn jobs(JsonRequest { node, query, .. }: JsonRequest<'_>) -> Js
     let folder = if query.job_state == JobState::Failed {
         let mut failed = reader.scan(format!("{queue}{FAILED}"), after);
         while let Some((id, _)) = failed.peek().await? {
-            let has_room = add(id, JobState::Failed);
-            if !has_room {
-                break;
+            if is_failed_job(id.as_bytes()) {
+                let has_room = add(id, JobState::Failed);
+                if !has_room {
+                    break;
+                }
             }
             failed.batch.pop_front();
         }
@@ -227,7 +247,8 @@ pub(super) async fn resolve(request: JsonRequest<'_>) -> JsonResult {
     let keys = Keys::One(format!("{queue}{FAILED}{id}").into());
     let listing = Listing { keys, descending: false, limit: 1, show: ListingContent::Values };
     let job = request.node.read_range(listing, None, request.query.read_options()).await?.0.items.pop();
-    let Some(value) = job.filter(|job| job.revision.0 == revision).and_then(|job| job.value) else {
+    let job = job.filter(|job| job.revision.0 == revision && is_failed_job(id.as_bytes()));
+    let Some(value) = job.and_then(|job| job.value) else {
         return Err(RequestError::ConditionFailed { current: None });
     };
     let value = retry.then(|| to_json(&value, BytesAs::Base64));
