@@ -269,6 +269,10 @@ def test_the_pages_have_each_item_once(kind):
     assert [page.next for page in pages] == [50, 100, 150, None, None]
 
 
+def test_a_string_key_that_reads_like_a_number_has_quotes():
+    assert [name for name, _ in page_of({"1": 0, 2: 0, "a": 0}).rows] == ["'1'", "2", "a"]
+
+
 def test_every_key_can_be_opened():
     typed = ["1", 2, "a b", UUID(int=1), date(2027, 1, 2)]
     keys = [*typed, 1, "@0", "", " a", "\ud800", "x" * 500, 10**5000, (1, 2), b"a", None, float("nan")]

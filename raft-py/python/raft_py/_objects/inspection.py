@@ -199,6 +199,16 @@ def _preview(value: object, modules: set[str]) -> tuple[str, bool]:
     return f"{_summary(value, 0, modules)} {', '.join(parts)}".rstrip(), children.count > 0
 
 
+def _looks_like_another_type(name: object) -> bool:
+    """Whether a key is a string that needs quotes, because it reads like a number, a UUID or a date."""
+    if type(name) is str:
+        for kind, parse in _KEY_PARSERS.items():
+            with contextlib.suppress(ValueError):
+                if kind is not str and str(parse(name)) == name:
+                    return True
+    return False
+
+
 def read_page(parts: Mapping[str, object], path: Sequence[str], offset: int) -> Page:
     """Lists the children of the value at a path. `parts` has the objects of a state machine by name."""
     modules = {type(part).__module__ for part in parts.values()}
@@ -224,7 +234,8 @@ def read_page(parts: Mapping[str, object], path: Sequence[str], offset: int) -> 
     for position, (name, child) in enumerate(children.between(offset, end), offset):
         named = children.step_of(position, name, child)
         text, has_more = _preview(child, modules)
-        rows.append([named or f"@{position} {_preview(name, modules)[0]}", text])
+        shown = repr(name) if named and _looks_like_another_type(name) else named
+        rows.append([shown or f"@{position} {_preview(name, modules)[0]}", text])
         steps.append((named or f"@{position}") if has_more else None)
     following = end if end < children.count else None
     return Page(["Name", "Value"], rows, steps, following, label + _summary(value, 0, modules))
