@@ -41,7 +41,9 @@ impl Job {
         let key = format!("{queue}{folder}{id}");
         let Some(value) = reader.get(&key).await? else { return Ok(None) };
         let error = if folder == FAILED { reader.get(&format!("{queue}{ERRORS}{id}")).await? } else { None };
-        let error = error.filter(|it| it.revision == value.revision).and_then(|it| parse(&it.start));
+        // A job whose value was edited since it failed keeps its exception.
+        let error = error.filter(|it| it.revision == value.revision || value.version > 1);
+        let error = error.and_then(|it| parse(&it.start));
         Ok(Some(Job {
             queue: queue.to_owned(),
             id: id.to_owned(),
