@@ -115,6 +115,8 @@ def test_get_loads_the_value_that_set_would_change(
     assert dashboard.find("#value").input_value() == "typed"
     assert dashboard.text("#outcome pre") == "1.5"
     dashboard.find("#outcome").get_by_role("button", name="Edit this value").click()
+    assert dashboard.find("#value").input_value() == "typed"
+    dashboard.find("#outcome").get_by_role("button", name="Discard them").click()
     assert dashboard.find("#value").input_value() == "1.5"
 
 

@@ -92,6 +92,10 @@ def test_an_event_links_to_its_incident(filled: Cluster, open_dashboard: OpenDas
     dashboard.page.reload()
     expect(dashboard.find("#picture .headline")).to_contain_text("won the election of term")
     expect(dashboard.page.get_by_role("button", name="Latest")).to_be_enabled()
+    dashboard.page.get_by_role("button", name="Latest").click()
+    expect(dashboard.page).to_have_url(re.compile("#/history$"))
+    dashboard.find("#picture .steps li").first.click()
+    expect(dashboard.page).to_have_url(re.compile(r"#/history\?at=[\d.]+$"))
 
 
 def test_leases_and_lock_holders(

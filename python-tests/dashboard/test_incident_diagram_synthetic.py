@@ -282,6 +282,23 @@ def test_an_election_that_nobody_wins_and_a_follower_that_is_alone(page: Page) -
     ] * 2
 
 
+def test_a_paused_majority_is_a_lost_quorum_and_every_failed_round_counts(page: Page) -> None:
+    past = HistoryBuilder("a", "b", "c")
+    past.silence(5000)
+    for at in (5200, 5400):
+        past.request_votes("c", at, 2, {}, pre=True)
+    for node in "ab":
+        past.note(node, 10_000, 1, "paused", since_us=5_001_000)
+    past.elect("c", 10_100, 2, "b")
+    # A node merges repeated rounds into the record of the last one.
+    last_round = [event for event in past.events["c"] if event.get("role") == "pre_candidate"][-1]
+    last_round["count"] = 23
+    story = show(page, past, 30_000)
+    assert story.title.startswith("Quorum was lost. c took over from a")
+    assert "a and b were paused" in story.facts
+    assert any("It asks 24 times" in step for step in story.steps)
+
+
 def test_a_lost_majority_is_one_incident(page: Page) -> None:
     past = HistoryBuilder("a", "b", "c")
     past.note("a", 4995, 1, "disconnected", peer="b", process_died=True)

@@ -117,6 +117,16 @@ def test_a_tour_on_a_phone_shows_what_its_text_says(open_link: Open, port: int) 
         assert "error" not in ask(port, f"/film?{(link.get_attribute('href') or '')[1:]}", BINARY)[1]
 
 
+def test_a_double_click_kills_a_server(open_link: Open) -> None:
+    page = open_link("seed=1&servers=3&at=500")
+    page.page.get_by_role("button", name="Kill").click()
+    page.page.get_by_role("button", name="Restart").hover()
+    page.page.mouse.down(click_count=2)
+    page.page.mouse.up(click_count=2)
+    idle(page)
+    assert page.find("#deeds button").first.inner_text() == "Restart"
+
+
 def test_a_user_acts_and_steps_and_shares_the_run(open_link: Open) -> None:
     page = open_link("seed=1&servers=3&at=500")
     leader = page.find('#ring [data-role="leader"]').get_attribute("data-id") or ""

@@ -6,18 +6,19 @@
 //
 // Each change returns an outcome: `level` (done, missing, ask, unsure, error), a `title`, `lines` of text or elements,
 // and `actions`, each a label and a function that leads to the next outcome. `entry` is what the key has now, as far
-// as that is known.
+// as that is known. A question about replacing a value has that value in `existing`.
 
 import { newName, Unreachable } from "./api.js";
-import { age, h } from "./dom.js";
+import { age, bytes, h, text } from "./dom.js";
 import { describeExpiry } from "./ttl.js";
-import { becomesBytes, beginning, displayed, kindOf, visibleKey } from "./values.js";
+import { becomesBytes, beginning, displayed, kindOf, sizeOf, visibleKey } from "./values.js";
 
-/** So much is shown of a value that was replaced. */
-const SHOWN = 300;
+/** Longer values are shown in part at first. */
+const SHOWN = 2000;
 
 const AGAIN = "Retry";
 const OVERWRITE = "Overwrite";
+const UNDO = "Undo anyway";
 const DELETE = "Delete anyway";
 /** Offered if another client keeps changing the key. */
 const WHATEVER = "Force";
@@ -50,21 +51,24 @@ export class Changes {
   }
 
   /**
-   * Sets a key to a JSON text, or to the `{ json, error }` that a function returns for its current one (null if it is not set).
+   * Sets a key to a JSON text, or to the `{ json, error }` that a function returns just before the write.
    * `seen` is the revision that the user saw: null for a key that was not set, UNREAD, or undefined
-   * for any. `lease` is an Expiry (ttl.js), or null for none; by default, the key keeps its lease.
+   * for any. `lease` is an Expiry (ttl.js), or null for none; by default, the key keeps its lease, or
+   * `seenLease` if the key is gone. `label` is for the button that confirms a conflict.
    */
-  set(key, json, seen, lease) {
+  set(key, json, seen, lease, { seenLease = null, label = OVERWRITE } = {}) {
     const change = (before) => {
-      const value = typeof json === "function" ? json(before.json) : { json };
+      const value = typeof json === "function" ? json() : { json };
       if (value.error !== undefined) return outcome("error", value.error, []);
       if (becomesBytes(value.json, before.json)) {
         const reason = "An object whose only field is $base64 stands for bytes. Add another field.";
         return outcome("error", `${quoted(key)} was not set`, [reason]);
       }
-      return this.#set(key, value.json, before, lease === undefined ? before.lease : lease, newName());
+      const kept = before.json === null ? seenLease : before.lease;
+      const restart = (end) => this.set(key, json, before.revision, end, { label });
+      return this.#set(key, value.json, before, lease === undefined ? kept : lease, newName(), restart);
     };
-    return this.#change(key, seen, OVERWRITE, change);
+    return this.#change(key, seen, label, change);
   }
 
   /** Deletes a key; `seen` as above. */
@@ -89,24 +93,24 @@ export class Changes {
       if (done !== null) return done;
     }
     const title = `${quoted(key)} ${seen === UNREAD ? "already exists" : "has changed since you read it"}`;
-    const lines = before.json === null ? ["It was deleted."] : [`Revision ${before.revision} set it to:`, excerpt(before.json)];
+    const lines = before.json === null ? ["It was deleted."] : [`Revision ${before.revision} set it to:`, valueBlock(before.json)];
     const action = wasAsked
       ? [WHATEVER, () => this.#change(key, undefined, label, change, true)]
       : [label, () => this.#change(key, before.revision, label, change, true)];
-    return outcome("ask", title, lines, { actions: [action] });
+    return outcome("ask", title, lines, { actions: [action], existing: label === OVERWRITE ? before.json : null });
   }
 
-  async #set(key, json, before, lease, name) {
-    const retry = async (end, again) =>
-      (await this.#set(key, json, before, end, again)) ?? this.set(key, json, before.revision, end);
+  /** `restart(lease)` begins the change again, if a retry finds that the key has changed. */
+  async #set(key, json, before, lease, name, restart) {
+    const retry = async (end, again) => (await this.#set(key, json, before, end, again, restart)) ?? restart(end);
     try {
       const { revision } = await this.#api.set(key, json, lease, before.revision, name);
       this.#changed();
-      const entry = { key, json, revision, isWritten: true };
+      const entry = { key, json, revision, lease, isWritten: true };
       const lines = [`Committed at revision ${revision}.${ending(lease)}`];
       if (before.json === null || (before.json === json && lease === before.lease)) return outcome("done", `Set ${quoted(key)}`, lines, { entry });
-      const actions = [["Undo", () => this.set(key, before.json, revision, before.lease)]];
-      return outcome("done", `Set ${quoted(key)}`, [...lines, "Previous value:", excerpt(before.json)], { entry, actions });
+      const actions = [["Undo", () => this.set(key, before.json, revision, before.lease, { label: UNDO })]];
+      return outcome("done", `Set ${quoted(key)}`, [...lines, "Previous value:", valueBlock(before.json)], { entry, actions });
     } catch (error) {
       if (error.code === "condition_failed") return null;
       if (error.code === "lease_not_found") {
@@ -125,8 +129,8 @@ export class Changes {
     try {
       const { revision } = await this.#api.delete(key, before.revision, name);
       this.#changed();
-      const entry = { key, json: null, revision: null };
-      const actions = [["Undo", () => this.set(key, before.json, null, before.lease)]];
+      const entry = { key, json: null, revision: null, lease: null };
+      const actions = [["Undo", () => this.set(key, before.json, null, before.lease, { label: UNDO })]];
       return outcome("done", `Deleted ${quoted(key)}`, [`Revision ${revision}.`], { entry, actions, revision });
     } catch (error) {
       if (error.code === "condition_failed") return null;
@@ -164,8 +168,14 @@ function withArticle(json) {
   return { null: "null", bytes: "bytes", object: "an object", array: "an array" }[kind] ?? `a ${kind}`;
 }
 
-/** How a value begins. */
-function excerpt(json) {
-  const start = displayed(kindOf(json).kind === "bytes" ? json : json.slice(0, 6 * SHOWN));
-  return h("pre", { class: "value" }, start.length > SHOWN ? `${beginning(start, SHOWN)}…` : start);
+/** A value, in part at first where it is long. */
+export function valueBlock(json, most = SHOWN) {
+  const full = displayed(json);
+  const block = h("pre", { class: "value" }, full.length > most ? `${beginning(full, most)}…` : full);
+  if (full.length <= most) return block;
+  const all = h("button", { type: "button", class: "plain more", on: { click: () => {
+    text(block, full);
+    all.remove();
+  } } }, `Show all (${bytes(sizeOf(json))})`);
+  return h("div", { class: "long" }, block, all);
 }

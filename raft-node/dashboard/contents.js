@@ -87,7 +87,8 @@ export class Contents {
       this.#switch(view);
     }
     const key = parameters.get("key");
-    if (key) this.#operations.open(key);
+    // While the form asks about unsaved changes, the URL keeps naming the key that it has.
+    if (key && !this.#operations.open(key, () => this.#record(key, true))) this.#record(this.#operations.editedKey, true);
   }
 
   /**
@@ -102,8 +103,7 @@ export class Contents {
 
   /** @param {string} key The key to load into the form. */
   #edit(key) {
-    this.#record(key);
-    this.#operations.edit(key);
+    this.#operations.edit(key, () => this.#record(key));
   }
 
   /** Reads again if the cluster has moved on since it was read. */

@@ -2,9 +2,9 @@
 //
 // The text area is transparent, and covers a copy of its text that has the colours and determines the height.
 
-import { contentOf } from "./bytes.js";
+import { contentOf, toBase64 } from "./bytes.js";
 import { attribute, byId, fill, h } from "./dom.js";
-import { kindOf } from "./values.js";
+import { kindOf, typed } from "./values.js";
 
 /** Larger values get a plain text area, because the copy is rebuilt for each keystroke. */
 const MAX_HIGHLIGHTED_CHARACTERS = 30_000;
@@ -32,6 +32,26 @@ export function toEditable(json) {
   const isCrlf = hasCr && !/\r(?!\n)|(?<!\r)\n/.test(plain.text);
   const { format, text } = hasCr && !isCrlf ? escaped : plain;
   return { format, text: text.replace(/\r\n?/g, "\n"), isBytes, isCrlf };
+}
+
+/**
+ * @param {string} text The editor's text.
+ * @param {boolean} isCrlf Whether its line breaks stand for CRLF.
+ * @returns {string} Its UTF-8 in Base64.
+ */
+export const textToBase64 = (text, isCrlf) => toBase64(new TextEncoder().encode(isCrlf ? text.replaceAll("\n", "\r\n") : text));
+
+/**
+ * @param {string} base64
+ * @param {boolean} isCrlf Whether the editor's line breaks stand for CRLF.
+ * @returns {string | null} The text that stands for the same bytes; null if there is none.
+ */
+export function base64ToText(base64, isCrlf) {
+  const { json } = typed("base64", base64);
+  if (json === undefined) return null;
+  const editable = toEditable(json);
+  const hasOtherLineBreaks = editable.text.includes("\n") && editable.isCrlf !== isCrlf;
+  return editable.format === "base64" || hasOtherLineBreaks ? null : editable.text;
 }
 
 /**

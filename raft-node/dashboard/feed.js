@@ -54,6 +54,11 @@ export class Feed {
     this.#connect(this.base);
   }
 
+  /** The name of the node that served the page; null behind a proxy. */
+  get home() {
+    return this.#nameOf(HERE);
+  }
+
   /** The servers for a request, the best first. */
   candidates() {
     const others = [...this.pages].filter(([id]) => this.#up.get(id) !== false).map(([, page]) => page);

@@ -11,14 +11,24 @@ const HISTORIES_MS = 3000;
 
 /** Describes a member of the model for a scene. */
 export function nodeOf({ id, state, status, role, history, earlier = [] }) {
-  const runs = history ? [...earlier, history] : earlier;
+  // Histories are kept by address, which another node may have had.
+  const runs = (history ? [...earlier, history] : earlier).filter(({ node_id }) => node_id === id);
   return { id, state, term: status?.term ?? 0, voter: !["learner", "none"].includes(role), runs };
 }
 
 export class Happened {
-  #picture = new Picture(byId("picture"));
+  #picture;
   /** The time to open, while the histories that describe it may still arrive. */
   #wanted = null;
+
+  /** @param {import("./navigation.js").Navigation} navigation */
+  constructor(navigation) {
+    const onChoose = (at) => {
+      this.#wanted = null;
+      navigation.record("history", { at: at?.toFixed(1) }, true);
+    };
+    this.#picture = new Picture(byId("picture"), { onChoose });
+  }
 
   show(scene) {
     this.#picture.show(scene);

@@ -2,7 +2,7 @@
 // the differences between one model and the next.
 
 import { byId, hidden, text } from "./dom.js";
-import { AILMENTS, OUT_OF_REACH } from "./model.js";
+import { AILMENTS, isSameMember, OUT_OF_REACH } from "./model.js";
 import { linkTo } from "./navigation.js";
 import { pastOf, signatureOf } from "./picture/past.js";
 import { paint } from "./picture/sketch.js";
@@ -54,7 +54,7 @@ function changeOfHealth(before, after) {
 export function differences(before, after) {
   const events = [];
   for (const member of after.members) {
-    const known = before.members.find((other) => other.address === member.address);
+    const known = before.members.find((other) => isSameMember(other, member));
     const role = known === undefined ? (before.areRolesKnown ? "none" : null) : known.role;
     const changed = changeOfRole(member.id, role, member.role);
     if (changed !== null) events.push(changed);

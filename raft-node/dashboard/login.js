@@ -44,6 +44,8 @@ export const credentials = () => (token === null ? {} : { Authorization: `Bearer
 
 export class Login {
   #onToken;
+  /** Whether the page has data that a node sent to an earlier token, or without one. */
+  #hasData = false;
 
   /** `onToken()` is called when there is a new token to try. */
   constructor(onToken) {
@@ -54,7 +56,7 @@ export class Login {
     });
     // A restarted dashboard has a new URL, which does not reload an open page.
     addEventListener("hashchange", () => {
-      if (takeSecret()) onToken();
+      if (takeSecret()) this.#start();
     });
     byId("logout").addEventListener("click", () => {
       keep(null);
@@ -76,6 +78,7 @@ export class Login {
 
   /** The nodes accept the requests of this page. */
   done() {
+    this.#hasData = true;
     if (byId("login").hidden) return;
     byId("token").value = "";
     attribute(document.body, "data-login", "false");
@@ -92,10 +95,18 @@ export class Login {
     }
     this.#say("");
     keep(value);
-    this.#onToken();
+    hidden(byId("login-status"), false);
+    this.#start();
+  }
+
+  /** Each login starts with an empty page. */
+  #start() {
+    if (this.#hasData) location.reload();
+    else this.#onToken();
   }
 
   #say(error) {
     text(byId("login-error"), error);
+    hidden(byId("login-status"), true);
   }
 }

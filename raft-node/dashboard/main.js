@@ -81,10 +81,7 @@ const navigation = new Navigation(() => {
   if (model !== null) openLocation();
   show();
 });
-const login = new Login(() => {
-  permissions.reset();
-  feed.restart();
-});
+const login = new Login(() => feed.restart());
 const api = new Api(feed);
 const changes = new Changes(api, () => contents.refresh());
 const operations = new Operations(changes);
@@ -92,7 +89,7 @@ const contents = new Contents(api, changes, operations, navigation);
 const leases = new Leases(api);
 const queues = new Queues(api);
 const scenes = new Scenes();
-const happened = new Happened();
+const happened = new Happened(navigation);
 const history = new History();
 const inspector = new Inspector(api);
 const manage = new Manage();
@@ -116,7 +113,7 @@ function show() {
   const silent = now - heardAt;
   const old = cut && now - Math.max(heardAt, awakeSince) > OLD_MS;
   link(old, silent);
-  manage.show(old ? null : model);
+  manage.show(old ? null : model, feed.home);
   if (model === null) return;
   attribute(document.body, "data-old", String(old));
   members.show(model, now, cut);

@@ -4,7 +4,7 @@ import { attribute, byId, fill, h, hidden, text } from "./dom.js";
 import { credentials } from "./login.js";
 import { STATES } from "./model.js";
 import { carryOut } from "./orders.js";
-import { actOnce, Outcomes, paragraphs } from "./outcome.js";
+import { Outcomes, paragraphs } from "./outcome.js";
 import { OPERATIONS, planOf } from "./plans.js";
 import { visible } from "./values.js";
 
@@ -16,11 +16,15 @@ const field = (id, label, input) => h("div", { id: `${id}-field` }, h("label", {
 
 export class Manage {
   #model = null;
+  #home = null;
   /** The plan that is shown, and the one that waits for its confirmation. */
   #plan = null;
   #asked = null;
   /** The plan under way. It stays in sight while the cluster changes, because the user needs its commands. */
   #running = null;
+  #request = new AbortController();
+  /** The outcome that is shown, and whether the cluster has been seen as its plan leaves it. */
+  #told = null;
   #outcomes = new Outcomes((outcome) => this.#tell(outcome));
   #dialog;
   #form;
@@ -40,15 +44,14 @@ export class Manage {
       h("p", { id: "manage-obstacle", class: "hint", role: "status" }),
       h("div", { class: "confirm" },
         h("p", { id: "manage-question", role: "status" }),
-        button("manage-cancel", "Cancel", () => this.#ask(null)),
+        button("manage-cancel", "Cancel", () => this.#cancel()),
         button("manage-go", "Confirm", () => this.#go(), { class: "primary" })));
-    this.#dialog = h("dialog", { id: "manage-dialog", class: "panel", "aria-labelledby": "manage-title", on: { close: () => this.#ask(null) } },
+    this.#dialog = h("dialog", { id: "manage-dialog", class: "panel", "aria-labelledby": "manage-title", on: { close: () => this.#closed() } },
       h("div", { class: "panel-head" }, h("h2", { id: "manage-title" }, "Manage the cluster"),
         button("manage-close", "Close", () => this.#dialog.close(), { class: "plain" })),
       this.#form,
       h("div", { role: "status" }, h("div", { id: "manage-outcome", class: "outcome", hidden: true })));
     document.body.append(this.#dialog);
-    actOnce(byId("manage-go"));
     byId("manage").addEventListener("click", () => {
       this.#dialog.showModal();
       this.#draw();
@@ -61,17 +64,44 @@ export class Manage {
     if (!manage) this.#form.elements.operation.value = "Backup";
   }
 
-  /** `model` is null while the page does not know the present state of the cluster. */
-  show(model) {
+  /** `model` is null while the page does not know the present state of the cluster. `home` served the page. */
+  show(model, home) {
     this.#model = model;
+    this.#home = home;
+    this.#review();
     if (document.body.dataset.login === "true") this.#dialog.close();
     if (this.#dialog.open) this.#draw();
   }
 
   #edited() {
     this.#running = null;
-    hidden(byId("manage-outcome"), true);
+    this.#tell(null);
     this.#ask(null);
+  }
+
+  #closed() {
+    if (this.#running === null) this.#tell(null);
+    this.#ask(null);
+  }
+
+  /** Only a download can be taken back once it has begun. */
+  get #isDownloading() {
+    return this.#running?.request.file !== undefined;
+  }
+
+  #cancel() {
+    if (this.#isDownloading) this.#request.abort();
+    this.#ask(null);
+  }
+
+  /** Ends a result that is no longer true. A response may come before the event that shows its effect. */
+  #review() {
+    const { level, plan } = this.#told?.outcome ?? {};
+    if (plan?.isInEffect === undefined) return;
+    const isInEffect = this.#model !== null && plan.isInEffect(this.#model);
+    if (level === "unsure" && isInEffect) this.#tell({ level: "done", title: `Finished: ${plan.title}`, lines: [], plan });
+    else if (isInEffect) this.#told.wasInEffect = true;
+    else if (level === "done" && this.#told.wasInEffect) this.#tell(null);
   }
 
   #ask(plan) {
@@ -88,13 +118,14 @@ export class Manage {
     } else {
       this.#running = plan;
       this.#ask(null);
-      hidden(byId("manage-outcome"), true);
+      this.#tell(null);
       this.#outcomes.run(plan.waiting ?? `${plan.title} …`, () => this.#carryOut(plan));
     }
   }
 
   async #carryOut(plan) {
-    const outcome = await carryOut(plan);
+    this.#request = new AbortController();
+    const outcome = await carryOut(plan, this.#request.signal);
     if (this.#running === plan) {
       this.#running = null;
       // A learner has yet to be started with its command.
@@ -103,20 +134,23 @@ export class Manage {
       }
       this.#draw();
     }
-    return outcome;
+    return { ...outcome, plan };
   }
 
   #tell(outcome) {
     const element = byId("manage-outcome");
+    this.#told = outcome && { outcome, wasInEffect: false };
+    hidden(element, outcome === null);
+    if (outcome === null) return;
     attribute(element, "data-level", outcome.level);
     element.replaceChildren(h("p", { class: "title" }, visible(outcome.title)), ...paragraphs(outcome));
-    hidden(element, false);
     element.scrollIntoView({ block: "nearest" });
+    this.#review();
   }
 
   #draw() {
     const operation = OPERATIONS[this.#form.elements.operation.value];
-    const plan = this.#running ?? planOf(operation, this.#model, this.#fields(operation));
+    const plan = this.#running ?? planOf(operation, this.#model, this.#fields(operation), this.#home);
     this.#plan = plan;
     // A confirmation is for the majority that the user saw.
     const gist = (some) => JSON.stringify([some.request, some.obstacle, some.before, some.after]);
@@ -126,7 +160,7 @@ export class Manage {
     text(byId("manage-obstacle"), plan.obstacle ?? "");
     attribute(byId("manage-obstacle"), "data-error", String(plan.title !== null));
     text(byId("manage-question"), this.#asked === null ? "" : `${plan.title}?`);
-    hidden(byId("manage-cancel"), this.#asked === null);
+    hidden(byId("manage-cancel"), this.#asked === null && !this.#isDownloading);
     text(byId("manage-go"), this.#asked === null ? `${plan.title ?? this.#form.elements.operation.value} …` : "Confirm");
     attribute(byId("manage-go"), "aria-disabled", String(plan.obstacle !== null || this.#running !== null));
   }

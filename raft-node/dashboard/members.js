@@ -48,11 +48,13 @@ class Card {
   show(model, member, now, cut) {
     const { element, facts } = this;
     attribute(element, "data-node", member.id);
-    attribute(element, "data-state", member.state);
-    attribute(element, "aria-label", `${member.id}: ${STATES[member.state]}`);
-    attribute(this.shape.firstChild, "href", `#shape-${member.state}`);
+    // A removed node still calls itself a follower.
+    const state = member.role === "none" ? "outside" : member.state;
+    attribute(element, "data-state", state);
+    attribute(element, "aria-label", `${member.id}: ${STATES[state]}`);
+    attribute(this.shape.firstChild, "href", `#shape-${state === "outside" ? "unknown" : state}`);
     text(this.id, member.id);
-    text(this.state, STATES[member.state]);
+    text(this.state, STATES[state]);
     text(this.address, member.address);
     attribute(this.id, "title", member.id);
     attribute(this.address, "title", member.address);
@@ -120,8 +122,8 @@ export class Members {
   /** Shows a model. `cut`: no stream says how the members are now. */
   show(model, now, cut) {
     const wanted = model.members.map((member) => {
-      const card = this.#cards.get(member.address) ?? new Card();
-      this.#cards.set(member.address, card);
+      const card = this.#cards.get(member.id) ?? new Card();
+      this.#cards.set(member.id, card);
       card.show(model, member, now, cut);
       return card.element;
     });

@@ -20,6 +20,7 @@ export const STATES = {
   refused: "Access denied",
   failed: "Failed",
   unknown: "Unknown",
+  outside: "Not a member",
 };
 
 /** The problems of members, the worst first, in the singular and the plural. */
@@ -50,10 +51,14 @@ const ASTRAY_MS = 1000;
 /** With the usual election timeouts, an election takes less than this. */
 const ELECTION_MS = 3000;
 
+/** Whether two reports are about the same member. An address alone may have passed to another name. */
+export const isSameMember = (one, other) =>
+  one.address === other.address && (one.node_id === null || other.node_id === null || one.node_id === other.node_id);
+
 /** Reads an event that came at `now`. What the sender never heard, the page may know from another one. */
 export function read(event, now, before) {
   const members = event.members.map((member) => {
-    const known = before?.members.find((other) => other.address === member.address);
+    const known = before?.members.find((other) => isSameMember(other, member));
     const status = member.status ?? known?.status ?? null;
     const heardAt = member.status !== null ? now - (member.age_ms ?? 0) : (known?.heardAt ?? now);
     const state = stateOf(member);
@@ -95,6 +100,12 @@ const isUp = (member) => member.reach === "up" && member.status !== null && memb
 const takesPart = (member) => isUp(member) && member.ailments.every((ailment) => BEARABLE.includes(ailment));
 const latest = (members) => members.reduce((best, member) => (best === null || member.status.term > best.status.term ? member : best), null);
 
+/** Of several reports with one name, the one from the address in the configuration. */
+function preferred(namesakes, configuration) {
+  const isListed = (member) => configuration.some(({ node_id, address }) => node_id === member.id && address === member.address);
+  return namesakes.find(isListed) ?? namesakes[0];
+}
+
 function complete({ servedBy, quorum, members: seen, now, isFirst, leaderlessSince }) {
   const up = seen.filter(isUp);
   const leader = latest(up.filter((member) => member.state === "leader" && (quorum === undefined || member.id === quorum.leader_id)));
@@ -103,7 +114,7 @@ function complete({ servedBy, quorum, members: seen, now, isFirst, leaderlessSin
   const areRolesKnown = known.length > 0;
   const members = seen
     .map((member) => {
-      const listed = known.find(({ node_id, address }) => node_id === member.id || address === member.address);
+      const listed = known.find(({ node_id, address }) => (member.node_id === null ? address === member.address : node_id === member.node_id));
       const role = areRolesKnown ? (listed?.role ?? "none") : null;
       const isAstray = leader !== null && role !== "none" && isUp(member) && !follows(member, leader);
       // In the first event, the member may have been cut off for a long time.
@@ -113,7 +124,9 @@ function complete({ servedBy, quorum, members: seen, now, isFirst, leaderlessSin
       return { ...complete, ailments, ailment: ailments[0] ?? null };
     })
     // Hide former members that do not answer.
-    .filter((member) => member.role !== "none" || member.reach === "up");
+    .filter((member) => member.role !== "none" || member.reach === "up")
+    // Two endpoints may lead to one node. A node of 0.12.0 also reports a member under the name that responds at its address.
+    .filter((member, _, all) => member === preferred(all.filter(({ id }) => id === member.id), known));
   const belong = members.filter((member) => member.role !== "none");
   const voters = areRolesKnown ? quorum?.voters.length || known.filter(({ role }) => role === "voter").length : members.length;
   const model = {
@@ -127,9 +140,10 @@ function complete({ servedBy, quorum, members: seen, now, isFirst, leaderlessSin
     total: areRolesKnown ? known.length : members.length,
     voters,
     tolerance: quorum?.failure_tolerance,
+    doubtful: belong.filter(({ id, state }) => OUT_OF_REACH.includes(state) && quorum?.available.includes(id)),
     votersUp: quorum?.available.length ?? belong.filter((member) => takesPart(member) && (member.role ?? "voter") === "voter").length,
     majority: majorityOf(voters),
-    leader: leader === null ? null : members.find((member) => member.address === leader.address),
+    leader: leader === null ? null : members.find((member) => member.id === leader.id),
     term: up.length === 0 ? null : Math.max(...up.map((member) => member.status.term)),
     commit: up.length === 0 ? null : Math.max(...up.map((member) => member.status.commit_index)),
     objects: objectsOf(reference?.status),
@@ -220,7 +234,9 @@ function judge(model) {
   const spare = model.tolerance ?? votersUp - majority;
   const vote = voters === total ? "" : `${voters} of ${total} members vote. `;
   if (healthy < total) {
-    const bears = spare === 0 ? "One more failure would stop all writes." : `The cluster tolerates ${counted(spare, "more failure")}.`;
+    // The leader notices a silent member only after an election timeout, and may reach one that this page does not.
+    const bears = model.doubtful.length > 0 ? `The leader still counts ${names(model.doubtful)} as available.`
+      : spare === 0 ? "One more failure would stop all writes." : `The cluster tolerates ${counted(spare, "more failure")}.`;
     return { level: "degraded", sentence: `${leader.id} leads, ${healthy} of ${total} members are ${are}`, note: `${wrong} ${bears}` };
   }
   const isWell = answers.length === 0;

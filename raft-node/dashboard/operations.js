@@ -1,16 +1,17 @@
 // The form: setting, getting and deleting a key. It is hidden until the user edits or adds a key.
+//
+// A prompt is about the form as it was when its action began. Its buttons are gone while the form differs from that.
 
-import { quoted, UNREAD } from "./changes.js";
+import { quoted, UNREAD, valueBlock } from "./changes.js";
 import { attribute, byId, bytes, h, hidden, isolated, text } from "./dom.js";
-import { drawEditor, toEditable } from "./editor.js";
-import { actOnce, Outcomes, paragraphs } from "./outcome.js";
+import { base64ToText, drawEditor, textToBase64, toEditable } from "./editor.js";
+import { Outcomes, paragraphs } from "./outcome.js";
 import { parseTtl } from "./ttl.js";
-import { beginning, displayed, formatted, kindOf, sizeOf, typed, visible } from "./values.js";
+import { formatted, kindOf, sizeOf, typed, visible } from "./values.js";
 
-/** Longer values are shown in part. */
-const SHOWN = 2000;
 const MAX_KEY_BYTES = 4096;
 
+const OUTDATED = "You have changed the form since. Start the action again to use it as it is now.";
 const DOING = { set: "Setting", get: "Getting", delete: "Deleting" };
 
 /**
@@ -21,10 +22,18 @@ const isBytes = (json) => kindOf(json).kind === "bytes";
 
 export class Operations {
   #changes;
-  #outcomes = new Outcomes((outcome) => this.#show(outcome));
+  #outcomes = new Outcomes((outcome) => this.#show(outcome), () => (this.#submitted = this.#fields));
+  /** The form's fields when the last action began. */
+  #submitted = [];
+  /** The outcome that is shown, and the elements for its buttons and for the note that replaces them. */
+  #shown = null;
+  /** The last use of Get, Set or Delete: `what` it was, the `value` that it writes, and whether it `isPending`. */
+  #request = null;
+  /** The format in which the value field is written. */
+  #format = "text";
   /** The key that was brought for editing. Its field shows it, but cannot hold line breaks. */
   #exactKey = null;
-  /** The name and revision of the key that the user saw last. The revision is null if the key was not set. */
+  /** The name, revision and lease of the key that the user saw last. The revision is null if the key was not set. */
   #seen = null;
   /** The text that the page last put into the value field. Any other text there is the user's. */
   #filled = "";
@@ -42,8 +51,12 @@ export class Operations {
       event.preventDefault();
       this.#submit(event.submitter?.value ?? "get");
     });
-    for (const id of ["do-set", "do-delete"]) actOnce(byId(id));
-    this.form.addEventListener("input", () => this.#hint());
+    this.form.addEventListener("input", ({ target }) => {
+      // Such an error was about the earlier input.
+      if (this.#shown?.outcome.level === "error" && this.#shown.outcome.actions.length === 0) hidden(byId("outcome"), true);
+      if (target.name === "kind") this.#convert();
+      this.#hint();
+    });
     byId("format-json").addEventListener("click", () => {
       const { error } = this.#value;
       if (error !== undefined) return this.#refuse(error, byId("value"));
@@ -56,10 +69,10 @@ export class Operations {
     this.form.addEventListener("keydown", (event) => {
       if (event.key !== "Enter" || !(event.ctrlKey || event.metaKey || event.target === byId("ttl"))) return;
       event.preventDefault();
-      if (!event.repeat && !byId("value").readOnly) this.#submit("set");
+      if (!byId("value").readOnly) this.#submit("set");
     });
-    // The browser asks before it closes the page.
-    addEventListener("beforeunload", (event) => this.isTyped && event.preventDefault());
+    // The browser asks before it closes the page. A new login must not keep what the previous one has read.
+    addEventListener("beforeunload", (event) => this.isTyped && byId("login").hidden && event.preventDefault());
     this.#hint();
   }
 
@@ -68,15 +81,22 @@ export class Operations {
     return !["", this.#filled].includes(byId("value").value);
   }
 
-  /** @param {string} key The key that a link names. It is loaded unless the form has it already. */
-  open(key) {
-    if (key !== this.#key) this.edit(key);
+  /** The key that was brought for editing; null if the form is for another. */
+  get editedKey() {
+    return this.#exactKey;
   }
 
-  /** Fills the form with a key of the store, to change its value. */
-  edit(key) {
+  /** Loads the key that a link names, unless the form has it already. Returns whether the form has it now. */
+  open(key, onDone) {
+    if (key !== this.#key) this.edit(key, onDone);
+    return key === this.#key;
+  }
+
+  /** Fills the form with a key of the store, to change its value. `onDone()` is called once the form has the key. */
+  edit(key, onDone) {
     this.#unlessTyped(`Discard them and edit ${quoted(key)}`, async () => {
       this.#reset(key);
+      onDone();
       await this.#outcomes.run(`${DOING.get} ${quoted(key)} …`, () => this.#changes.get(key));
       if (this.#key === key) byId("value").focus({ preventScroll: true });
     });
@@ -111,7 +131,7 @@ export class Operations {
 
   /** @param {string | null} key Shows the form with only this key, or with nothing. */
   #reset(key) {
-    this.#outcomes.cancel();
+    this.#dismiss();
     this.form.reset();
     byId("key").value = key ?? "";
     this.#exactKey = key;
@@ -119,9 +139,23 @@ export class Operations {
     this.#seen = key === null ? null : { key, revision: 0 };
     this.#isTypeChosen = false;
     this.#fill("text", "");
-    hidden(byId("outcome"), true);
     hidden(byId("use"), false);
     byId("use").scrollIntoView({ block: "nearest" });
+  }
+
+  #dismiss() {
+    this.#outcomes.cancel();
+    this.#request = null;
+    hidden(byId("outcome"), true);
+  }
+
+  get #fields() {
+    return [this.#key, this.#kind, byId("value").value, byId("as-bytes").checked, byId("ttl").value];
+  }
+
+  /** Whether the form is as it was when the last action began. */
+  get #isAsSubmitted() {
+    return this.#fields.every((field, at) => field === this.#submitted[at]);
   }
 
   get #kind() {
@@ -132,17 +166,12 @@ export class Operations {
     return this.#exactKey ?? byId("key").value;
   }
 
-  /** @returns {{ json?: string, says?: string, error?: string }} The value in the form. */
-  get #value() {
-    return this.#valueAs(byId("as-bytes").checked);
-  }
-
   /**
-   * @param {boolean} asBytes
-   * @returns {{ json?: string, says?: string, error?: string }} A loaded value keeps its line endings and, unless it
-   *   was edited, its exact encoding.
+   * @returns {{ json?: string, says?: string, error?: string }} The value in the form. A loaded value keeps its
+   *   line endings and, unless it was edited, its exact encoding.
    */
-  #valueAs(asBytes) {
+  get #value() {
+    const asBytes = byId("as-bytes").checked;
     const input = byId("value").value;
     const loaded = this.#loaded;
     const isUnchanged = loaded?.text === input && loaded.format === this.#kind && loaded.isBytes === asBytes;
@@ -166,6 +195,22 @@ export class Operations {
     const hint = byId("stored-as");
     text(hint, untouched ? "Enter gets the key, Ctrl+Enter sets it" : visible(error ?? says));
     attribute(hint, "data-error", String(!untouched && json === undefined));
+    this.#format = this.#kind;
+    this.#showPrompt();
+  }
+
+  /** Rewrites the value field after a switch to or from Base64, so that it stands for the same bytes. */
+  #convert() {
+    const field = byId("value");
+    if ((this.#format === "base64") === (this.#kind === "base64")) return;
+    const isCrlf = this.#loaded?.key === this.#key && this.#loaded.isCrlf;
+    const converted = this.#kind === "base64" ? textToBase64(field.value, isCrlf) : base64ToText(field.value, isCrlf);
+    if (converted === null) {
+      this.#refuse("The Base64 was not converted, because it does not stand for text that can be edited.", field);
+      return;
+    }
+    if (!this.isTyped) this.#filled = converted;
+    field.value = converted;
   }
 
   #fill(kind, value, loaded = null) {
@@ -187,7 +232,9 @@ export class Operations {
     this.#fill(editable.format, editable.text, { ...editable, key: this.#key, json });
   }
 
-  #submit(what) {
+  async #submit(what) {
+    // A second write would conflict with the first.
+    if (this.#request?.isPending && this.#request.what === what && this.#isAsSubmitted) return;
     const key = this.#key;
     const size = sizeOf(key);
     if (size === 0 || size > MAX_KEY_BYTES) {
@@ -206,31 +253,32 @@ export class Operations {
       return;
     }
     const seen = this.#seen?.key === key ? this.#seen.revision : undefined;
-    const replacing = this.#keepingType();
-    this.#outcomes.run(`${DOING[what]} ${quoted(key)} …`, () => {
+    const seenLease = seen ? this.#seen.lease : null;
+    const request = { what, value, isPending: true };
+    this.#request = request;
+    await this.#outcomes.run(`${DOING[what]} ${quoted(key)} …`, () => {
       if (what === "get") return this.#changes.get(key);
-      return what === "set" ? this.#changes.set(key, replacing, seen === undefined ? UNREAD : seen, expiry) : this.#changes.delete(key, seen);
-    });
+      if (what === "delete") return this.#changes.delete(key, seen);
+      return this.#changes.set(key, () => request.value, seen === undefined ? UNREAD : seen, expiry, { seenLease });
+    }).finally(() => (request.isPending = false));
   }
 
-  /**
-   * @returns {(old: string | null) => { json?: string, error?: string }} Converts the form's text to the type of the
-   *   value that it replaces, unless the user has chosen a type.
-   */
-  #keepingType() {
-    const [key, input, value] = [this.#key, byId("value").value, this.#value];
-    if (this.#isTypeChosen) return () => value;
-    const [asBytes, asJson] = [this.#valueAs(true), this.#valueAs(false)];
+  /** Selects the type of a stored value in the form, unless the user has chosen a type. */
+  #keepType(json) {
+    if (this.#isTypeChosen) return;
+    byId("as-bytes").checked = isBytes(json);
     const isDefaultFormat = this.#kind === "text" && !this.#isFormatChosen;
-    return (old) => {
-      if (old === null) return value;
-      if (isBytes(old)) return asBytes;
-      if (!isDefaultFormat || kindOf(old).kind === "string") return asJson;
-      if (key === this.#key) this.form.elements.kind.value = "json";
-      this.#hint();
-      const { json, error } = typed("json", input);
-      return { json, error: error && `${quoted(key)} holds JSON. Enter valid JSON, or select Text to store a string.` };
-    };
+    if (isDefaultFormat && !["bytes", "string"].includes(kindOf(json).kind)) this.form.elements.kind.value = "json";
+  }
+
+  /** A key that the user has not read keeps its type too. The form shows that before the user confirms. */
+  #adoptType(existing) {
+    const isRead = this.#seen?.key === this.#key && this.#seen.revision;
+    if (isRead || this.#request === null || !this.#isAsSubmitted) return;
+    this.#keepType(existing);
+    this.#submitted = this.#fields;
+    const { json, error } = this.#value;
+    this.#request.value = { json, error: error && `${quoted(this.#key)} holds JSON. Enter valid JSON, or select Text to store a string.` };
   }
 
   #refuse(why, field) {
@@ -240,36 +288,50 @@ export class Operations {
 
   /** Shows what came of it. */
   #show(outcome) {
-    const value = outcome.entry === null ? null : this.#take(outcome.entry);
     // A TTL applies to one write.
-    if (outcome.entry?.isWritten) byId("ttl").value = "";
+    if (outcome.entry?.isWritten && this.#isAsSubmitted) byId("ttl").value = "";
+    if (outcome.existing) this.#adoptType(outcome.existing);
+    const value = outcome.entry === null ? null : this.#take(outcome.entry);
     const element = byId("outcome");
     const hadFocus = element.contains(document.activeElement);
     hidden(element, false);
     attribute(element, "data-level", outcome.level);
     const buttons = this.#outcomes.buttons(outcome);
-    const next = buttons.length === 0 ? [] : [h("div", { class: "next" }, ...buttons)];
+    const next = buttons.length === 0 ? [] : [h("div", { class: "next" }, ...buttons), h("p", { hidden: true }, OUTDATED)];
     element.replaceChildren(h("p", { class: "title" }, ...isolated(visible(outcome.title))), ...(value ?? []), ...paragraphs(outcome), ...next);
+    this.#shown = { outcome, next };
+    this.#hint();
     // Keep the keyboard focus.
     if (hadFocus) (buttons[0] ?? element).focus({ preventScroll: true });
     if (outcome.level !== "busy") element.scrollIntoView({ block: "nearest" });
+  }
+
+  /** Undo is about a finished write, whatever the form has now. The text of a prompt stays, for merging two values. */
+  #showPrompt() {
+    if (!this.#shown?.next.length || this.#shown.outcome.level === "done") return;
+    const [buttons, note] = this.#shown.next;
+    hidden(buttons, !this.#isAsSubmitted);
+    hidden(note, this.#isAsSubmitted);
   }
 
   /**
    * Brings the form up to what a key is now known to have. Where the user has typed a value that is not stored, that
    * stays, and the stored one is returned to be shown beside it.
    */
-  #take({ key, json, revision }) {
+  #take({ key, json, revision, lease }) {
     if (key !== this.#key) return null;
-    this.#seen = { key, revision };
+    this.#seen = { key, revision, lease };
     const field = byId("value");
-    if (json !== null && !this.#isTypeChosen) byId("as-bytes").checked = isBytes(json);
-    this.#hint();
+    if (json !== null) this.#keepType(json);
     const isTyped = this.isTyped && this.#value.json !== json;
     if (isTyped) {
       if (json === null) return null;
-      const edit = h("button", { type: "button", on: { click: () => this.#fillWith(json) } }, "Edit this value");
-      return [valueBlock(json), edit];
+      const click = () => this.#unlessTyped("Discard them and edit the stored value", () => {
+        this.#dismiss();
+        this.#fillWith(json);
+        field.focus({ preventScroll: true });
+      });
+      return [valueBlock(json), h("button", { type: "button", on: { click } }, "Edit this value")];
     }
     if (json === null) this.#fill(this.#kind, "");
     else if (this.#value.json !== json) this.#fillWith(json);
@@ -278,16 +340,4 @@ export class Operations {
     if (json !== null) this.#isTypeChosen = this.#isFormatChosen = false;
     return null;
   }
-}
-
-/** A value, in part at first where it is long. */
-function valueBlock(json, most = SHOWN) {
-  const full = displayed(json);
-  const block = h("pre", { class: "value" }, full.length > most ? `${beginning(full, most)}…` : full);
-  if (full.length <= most) return block;
-  const all = h("button", { type: "button", class: "plain more", on: { click: () => {
-    text(block, full);
-    all.remove();
-  } } }, `Show all (${bytes(sizeOf(json))})`);
-  return h("div", { class: "long" }, block, all);
 }

@@ -29,11 +29,6 @@ export class Permissions {
     this.#onChange = onChange;
   }
 
-  /** Forgets the permissions, because the token has changed. */
-  reset() {
-    this.#dueAt = 0;
-  }
-
   /** Loads the permissions, unless they are known. */
   async load() {
     if (Date.now() < this.#dueAt) return;

@@ -1,7 +1,8 @@
 // What each operation on the cluster would do: its preview, its request, and the same as a command.
 //
 // A plan has a `title`, `lines` of text, and either an `obstacle` or a `request`. `before` and `after` describe the
-// voters, `warning` names a risk, and `commands` are for a shell. `done(answer)` says what came of the request.
+// voters, `warning` names a risk, and `commands` are for a shell. `done(answer)` says what came of the request, and
+// `isInEffect(model)` whether the cluster is as the request leaves it.
 
 import { bytes, duration, number, plural } from "./dom.js";
 import { majorityOf } from "./picture/words.js";
@@ -26,6 +27,7 @@ function command(words, values, options) {
 
 const belonging = (model) => model.members.filter((member) => member.role !== "none");
 const votersOf = (model) => belonging(model).filter((member) => member.role === "voter");
+const roleOf = (model, name) => model.members.find(({ id }) => id === name)?.role ?? "none";
 const endpoints = (model, but) => belonging(model).filter(({ id }) => id !== but).map(({ address }) => address).join(",");
 const client = (model, words, values = [], options = {}) => command(["client", ...words], values, { ...options, endpoints: endpoints(model) });
 
@@ -67,6 +69,7 @@ function transfer(model, { member }) {
     commands: [client(model, ["transfer"], [member.id])],
     request: { method: "POST", path: "api/transfer", body: { node_id: member.id } },
     done: ({ leader_id, term }) => `${leader_id} leads term ${term}`,
+    isInEffect: (now) => now.leader?.id === member.id,
   };
 }
 
@@ -96,6 +99,7 @@ function backup(model) {
     warning: "The file has all keys and values, and is not encrypted.",
     commands: [command(["backup"], [], { output: file, endpoints: endpoints(model) })],
     request: { method: "GET", path: "api/backup", file, isLong: true },
+    waiting: "Waiting for the backup, which needs a quorum …",
     done: (blob) => `Downloaded ${file}: ${bytes(blob.size)}`,
   };
 }
@@ -148,6 +152,7 @@ function add(model, { name, address, learner }) {
     request: { method: "POST", path: "api/members", body: { node_id: name, address, learner } },
     waiting: `Waiting until ${name} runs and has caught up …`,
     done: changed(`${name} is a ${learner ? "learner" : "voter"}`),
+    isInEffect: (now) => now.members.some((it) => it.id === name && it.address === address && it.role === (learner ? "learner" : "voter")),
   };
 }
 
@@ -166,6 +171,7 @@ function replace(model, { member, name, address }) {
     request: { method: "POST", path: "api/members", body: { node_id: name, address, replaces: member.id } },
     waiting: `Waiting until ${name} runs and has caught up …`,
     done: changed(`${name} replaced ${member.id}`),
+    isInEffect: (now) => roleOf(now, name) === "voter" && roleOf(now, member.id) === "none",
   };
 }
 
@@ -187,6 +193,7 @@ function remove(model, { member }) {
     commands: [client(model, ["members", "remove"], [member.id])],
     request: { method: "DELETE", path: "api/members", query: { node_id: member.id } },
     done: changed(`${member.id} was removed`),
+    isInEffect: (now) => roleOf(now, member.id) === "none",
   };
 }
 
@@ -200,10 +207,14 @@ export const OPERATIONS = {
   Remove: { plan: remove, chosen: "Member to remove", choices: belonging },
 };
 
-/** Returns the plan of an operation, for what the user has entered. */
-export function planOf(operation, model, entered) {
+/** Returns the plan of an operation, for what the user has entered. Requests go to `home`, which served the page. */
+export function planOf(operation, model, entered, home) {
   const known = model?.leader ? operation.plan(model, entered) : { obstacle: "This operation needs a leader, and none is reachable." };
   const plan = { title: null, obstacle: null, warning: null, lines: [], commands: [], ...known };
+  const isHomeUp = model?.members.some(({ id, reach }) => id === home && reach === "up");
+  if (model !== null && home !== null && home !== model.servedBy && !isHomeUp) {
+    return { ...plan, obstacle: `${home} served this page, and is not responding. Use the command, or open the page of another member.` };
+  }
   if (!model?.isServerOutside) return plan;
   return { ...plan, obstacle: `${model.servedBy} serves this page, and is not a member. Use the command, or open the page of a member.` };
 }

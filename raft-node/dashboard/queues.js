@@ -174,7 +174,8 @@ export class Queues {
     text(outcome, `Job ${nameOf(job)} ${succeeded ? `was ${action}.` : problem}`);
     attribute(outcome, "data-error", String(!succeeded));
     hidden(byId("job-list"), false);
-    outcome.focus();
+    // The list keeps its position, unless the user has to read why the job is still there.
+    outcome.focus({ preventScroll: succeeded });
     this.#poller.reset();
   }
 }

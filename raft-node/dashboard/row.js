@@ -6,7 +6,7 @@
 import { contentOf, readable } from "./bytes.js";
 import { quoted } from "./changes.js";
 import { attribute, byId, bytes, h, hidden, isolated, number, text } from "./dom.js";
-import { isSecondClick, Outcomes, paragraphs } from "./outcome.js";
+import { Outcomes, paragraphs } from "./outcome.js";
 import { Countdown, expiryOf } from "./ttl.js";
 import { base64Size, beginning, displayed, formatted, kindOf, legible, markAsJson, sizeOf, visible, visibleJson, visibleKey, visibleLines } from "./values.js";
 
@@ -207,7 +207,6 @@ function unfold(element, short, size, whole) {
 /** A button that deletes when it is pressed a second time. */
 function remover(name, remove) {
   let armed = 0;
-  let armedAt = 0;
   const button = h("button", { type: "button", class: "plain danger", "aria-label": `Delete ${name}` }, "Delete");
   const disarm = () => {
     clearTimeout(armed);
@@ -216,14 +215,12 @@ function remover(name, remove) {
     text(button, "Delete");
     attribute(button, "aria-label", `Delete ${name}`);
   };
-  button.addEventListener("click", (event) => {
+  button.addEventListener("click", () => {
     if (armed !== 0) {
-      if (isSecondClick(event, armedAt)) return;
       disarm();
       remove();
       return;
     }
-    armedAt = event.timeStamp;
     button.setAttribute("data-armed", "");
     text(button, "Confirm");
     attribute(button, "aria-label", `Confirm: press again to delete ${name}`);

@@ -2,7 +2,7 @@
 //
 // An incident has a `cause`, the time at which it `began`, the `node` that it is about, its `attempts` and
 // its `signs`. An election also has the reigns `old` and `won`. `old` is null at a cluster's start, `won`
-// while nobody has won. `missing` has the deaths that left it without a majority, if any did.
+// while nobody has won. `missing` has the deaths and pauses that left it without a majority, if any did.
 
 import { causeOf, causeOfDeath, endOf, haveStarted, STOP_MS } from "./causes.js";
 import { isRemembered, SLACK } from "./past.js";
@@ -74,18 +74,24 @@ function beginning(past, attempts, won) {
     : { cause: "unknown", began: attempts[0]?.at ?? null };
 }
 
-/** The deaths of the voters that were down together between two times, if the rest were no majority. */
+/** The deaths and pauses of the voters that were absent together between two times, if the rest were no majority. */
 function missingIn({ nodes, signs, voters }, from, to) {
   const isVoter = (node) => nodes.some(({ id, voter }) => id === node && voter !== false);
-  const dead = new Map();
-  const isTooFew = () => voters - dead.size < majorityOf(voters);
-  for (const sign of signs.filter(({ subject, at }) => at <= to && isVoter(subject))) {
-    if (sign.sign === "died") dead.set(sign.subject, sign);
-    if (sign.sign !== "started") continue;
-    if (sign.at > from && isTooFew()) break;
-    dead.delete(sign.subject);
+  const changesOf = (sign) => {
+    if (sign.sign === "died") return [{ at: sign.at, sign, isBack: false }];
+    if (sign.sign === "started") return [{ at: sign.at, sign, isBack: true }];
+    if (sign.sign !== "paused" || sign.at - sign.since < PAUSE_MS) return [];
+    return [{ at: sign.since, sign, isBack: false }, { at: sign.at, sign, isBack: true }];
+  };
+  const changes = signs.filter(({ subject }) => isVoter(subject)).flatMap(changesOf).filter(({ at }) => at <= to);
+  const absent = new Map();
+  const isTooFew = () => voters - absent.size < majorityOf(voters);
+  for (const { at, sign, isBack } of changes.sort((one, other) => one.at - other.at)) {
+    if (isBack && at > from && isTooFew()) break;
+    if (isBack) absent.delete(sign.subject);
+    else absent.set(sign.subject, sign);
   }
-  return voters > 1 && isTooFew() ? [...dead.values()] : [];
+  return voters > 1 && isTooFew() ? [...absent.values()] : [];
 }
 
 function election(past, old, won) {

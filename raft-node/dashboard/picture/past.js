@@ -182,6 +182,16 @@ function signOf(event) {
   return [null, node];
 }
 
+/**
+ * Whether a peer's new disk is that of a new member. A node that is added again discards its data, and has not lost it.
+ */
+function isOfNewMember(events, { kind, node, peer, at }) {
+  if (kind !== "new_disk") return false;
+  const lists = events.filter((event) => event.kind === "members" && event.node === node && event.at <= at);
+  const beforeLearning = lists.findLast(({ learners }) => !learners.includes(peer));
+  return beforeLearning !== undefined && !beforeLearning.voters.includes(peer);
+}
+
 const isOfDisk = (node) => (event) => event.subject === node && event.sign.startsWith("disk_");
 
 /** The events that show how a node does, each with `sign` and `subject`. Several witnesses give one sign. */
@@ -196,6 +206,7 @@ function signsOf(events, reigns) {
     const isRepeated =
       (sign === "died" && dead.has(subject)) || (sign === "lost_disk" && emptied.has(subject));
     if (sign === null || isRepeated || (event.kind === "connected" && !dead.has(subject))) continue;
+    if (isOfNewMember(events, event)) continue;
     // A full disk does not answer either, once nothing fits.
     if (sign === "disk_hangs" && full.has(subject)) continue;
     if (sign === "disk_answers" && signs.findLast(isOfDisk(subject))?.sign !== "disk_hangs") continue;

@@ -10,7 +10,7 @@ import { drawHour, figuresAt, rangeOf } from "./hour.js";
 import { incidentsOf, latestOf, leadersOf } from "./incidents.js";
 import { drawLanes } from "./lanes.js";
 import { drawLogs, rememberOpen } from "./logs.js";
-import { pastOf, signatureOf } from "./past.js";
+import { pastOf, signatureOf, SLACK } from "./past.js";
 import { lens, paint, widthOf } from "./sketch.js";
 import { headlineOf, messagesIn, stepsOf } from "./story.js";
 import { clock, offset, zone } from "./words.js";
@@ -85,6 +85,7 @@ export class Picture {
   #root;
   #parts;
   #isLive;
+  #onChoose;
   #width = 0;
   #scene = null;
   #known = { signature: null };
@@ -100,8 +101,12 @@ export class Picture {
   /** The labels of entries that were seen uncommitted. */
   #labels = new Map();
 
-  /** Builds the picture in an element. With `live`, it shows the present until the user opens an incident. */
-  constructor(root, { live = false } = {}) {
+  /**
+   * Builds the picture in an element. With `live`, it shows the present until the user opens an incident.
+   * `onChoose(at)` gets the argument with which `open` shows what the user has chosen.
+   */
+  constructor(root, { live = false, onChoose = () => {} } = {}) {
+    this.#onChoose = onChoose;
     this.#root = root;
     this.#isLive = live;
     this.#parts = this.#build();
@@ -128,25 +133,33 @@ export class Picture {
 
   /** Shows the incident at a time, or else that moment. With null, it shows the latest again. */
   open(at, near = 1) {
+    this.#choice = at === null ? null : this.#choiceAt(at, near);
+    this.#step = null;
+    this.#draw();
+  }
+
+  #choiceAt(at, near) {
+    // An incident may begin during an election.
+    const begun = this.#known.incidents?.find(({ began }) => Math.abs(began - at) < SLACK);
+    if (begun !== undefined) return { id: begun.id };
     const distance = ({ isElection, began, won, signs }) => {
       if (isElection && at >= began && at <= (won?.from ?? Infinity)) return 0;
       const times = [began, won?.from ?? began, ...signs.map((sign) => sign.at)];
       return Math.min(...times.map((time) => Math.abs(time - at)));
     };
     const nearest = this.#known.incidents?.toSorted((one, other) => distance(one) - distance(other))[0];
-    if (at === null) this.#choose(null);
-    else
-      this.#choose(nearest !== undefined && distance(nearest) <= near ? { id: nearest.id } : { moment: at });
+    return nearest !== undefined && distance(nearest) <= near ? { id: nearest.id } : { moment: at };
   }
 
   #choose(choice, step = null) {
     this.#choice = choice;
     this.#step = step;
     this.#draw();
+    this.#onChoose(choice === null ? null : (choice.moment ?? this.#incident.began));
   }
 
   #build() {
-    const button = (name, click) => h("button", { type: "button", on: { click } }, name);
+    const button = (name, click) => h("button", { type: "button", "data-repeats": true, on: { click } }, name);
     const stepTo = (step) => this.#choose({ id: this.#incident.id }, step);
     const parts = {
       title: h("h3", { class: "headline" }),
@@ -231,7 +244,7 @@ export class Picture {
     if (this.#strip === null) return;
     const { at, from } = this.#strip;
     const moment = at(clientX - this.#parts.hour.getBoundingClientRect().left);
-    if (moment >= from) this.open(Math.min(moment, this.#scene.now), at(NEAR_PX) - at(0));
+    if (moment >= from) this.#choose(this.#choiceAt(Math.min(moment, this.#scene.now), at(NEAR_PX) - at(0)));
   }
 
   #press(event) {

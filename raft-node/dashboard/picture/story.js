@@ -173,6 +173,12 @@ function splitVotes(attempts) {
   });
 }
 
+/** How many of a node's rounds of pre-votes failed. A node records repeated rounds with the last one, which may succeed. */
+function failedRounds(attempts, node) {
+  const own = attempts.filter((attempt) => attempt.node === node && attempt.pre !== null);
+  return own.reduce((sum, { pre, vote }) => sum + pre.count - Number(vote !== null), 0);
+}
+
 function stepsOfAttempts(past, { attempts, won, isElection }) {
   const failed = (node) => attempts.filter((attempt) => attempt.node === node && attempt.vote === null);
   const distinct = attempts.filter((attempt) => attempt.vote !== null || failed(attempt.node)[0] === attempt);
@@ -182,7 +188,7 @@ function stepsOfAttempts(past, { attempts, won, isElection }) {
   const told = distinct.filter((attempt) => !left.includes(attempt));
   const steps = told.flatMap((attempt) => {
     const { node, at, pre, vote } = attempt;
-    const tries = vote === null ? failed(node).reduce((sum, { pre }) => sum + pre.count, 0) : 1;
+    const tries = vote === null ? failedRounds(attempts, node) : 1;
     const context = {
       isFirst: isElection && past.voters > 1 && attempt === attempts[0],
       tries,
@@ -262,8 +268,11 @@ export function headlineOf(incident, leaders, scene) {
   const { isElection, cause, node, won, began, signs } = incident;
   const facts = [clock(began, scene)];
   if (isElection) facts.push(CAUSES[cause](node));
-  const missing = (incident.missing ?? []).map(({ subject }) => subject).sort();
-  if (missing.length > 0) facts.push(`${listed(missing)} ${missing.length === 1 ? "was" : "were"} down`);
+  const missing = incident.missing ?? [];
+  for (const [kind, state] of [["died", "down"], ["paused", "paused"]]) {
+    const some = missing.filter(({ sign }) => sign === kind).map(({ subject }) => subject).sort();
+    if (some.length > 0) facts.push(`${listed(some)} ${some.length === 1 ? "was" : "were"} ${state}`);
+  }
   if (won && won.committed !== null && cause !== "start") {
     // Without a cause, the beginning is only the first thing that a node remembers.
     const least = cause === "unknown" ? "at least " : "";

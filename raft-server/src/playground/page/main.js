@@ -1,5 +1,6 @@
 // Connects the parts of the playground: the address names a run, the player keeps the time, and the others show it.
 
+import "./dashboard/once.js";
 import "./dashboard/theme.js";
 import { chosenServer, connectControls, showControls } from "./controls.js";
 import { attribute, byId, hidden, text } from "./dashboard/dom.js";

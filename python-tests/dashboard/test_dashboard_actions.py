@@ -1,0 +1,194 @@
+"""An action does what the screen shows, and does it once."""
+
+from collections.abc import Iterator
+
+import pytest
+from playwright.sync_api import Locator, Route, expect
+from raft_harness import LONG_ELECTION_TIMEOUTS, TIMEOUT, Cluster, eventually
+from raft_harness.browser import TIMEOUT_MS, Dashboard
+from raft_harness.browser_fixtures import OpenDashboard
+from raft_harness.cluster import Node
+from raft_harness.job_queues import fail_job
+from raft_py import RaftClient
+
+CLUSTER_ARGUMENTS = LONG_ELECTION_TIMEOUTS
+DASHBOARD_VIEW = "keys?key=k"
+expect.set_options(timeout=TIMEOUT_MS)
+
+
+@pytest.fixture
+def node(shared_cluster: Cluster) -> Node:
+    return shared_cluster[0]
+
+
+@pytest.fixture
+def client(node: Node) -> Iterator[RaftClient]:
+    """A client of a store that has only the key `k`."""
+    node.http.post("/api/delete", {"prefix": ""}).ok()
+    with RaftClient([node.address], timeout=TIMEOUT) as client:
+        client.set("k", "first")
+        yield client
+
+
+@pytest.fixture
+def editor(node: Node, client: RaftClient, open_dashboard: OpenDashboard) -> Dashboard:
+    """The page with `k` in the form."""
+    dashboard = open_dashboard(node)
+    expect(dashboard.find("#value")).to_have_value(client.get("k"))
+    return dashboard
+
+
+def offer(dashboard: Dashboard, name: str) -> Locator:
+    return dashboard.find("#outcome").get_by_role("button", name=name)
+
+
+def expect_result(dashboard: Dashboard, title: str) -> None:
+    expect(dashboard.find("#outcome .title")).to_have_text(title)
+
+
+@pytest.mark.parametrize(("field", "text"), [("#value", "merged"), ("#ttl", "1h"), ("#key", "other")])
+def test_a_prompt_ends_when_the_form_changes(
+    editor: Dashboard, client: RaftClient, field: str, text: str
+) -> None:
+    client.set("k", "theirs")
+    assert editor.submit("set", "k", "mine") == "“k” has changed since you read it"
+    editor.find(field).fill(text)
+    assert not offer(editor, "Overwrite").is_visible()
+    assert '"theirs"' in editor.text("#outcome"), "the other value stays in sight"
+    editor.screenshot("prompt-ended")
+    editor.find("#do-set").click()
+    key = editor.find("#key").input_value()
+    if key == "k":
+        offer(editor, "Overwrite").click()
+    expect_result(editor, f"Set “{key}”")
+    assert client.get(key) == editor.find("#value").input_value()
+    assert ("The key expires in" in editor.text("#outcome")) == (field == "#ttl")
+
+
+def test_retry_is_offered_only_for_the_text_that_was_sent(editor: Dashboard, client: RaftClient) -> None:
+    held: list[Route] = []
+    editor.page.route("**/api/set*", lambda route: held.append(route), times=1)
+    editor.find("#value").fill("sent")
+    editor.find("#do-set").click()
+    eventually(lambda: editor.text("#key") == "" and held, "the write is under way")
+    editor.find("#value").fill("typed meanwhile")
+    held[0].fulfill(status=504, json={"code": "timeout", "title": "Timed out", "detail": ""})
+    expect_result(editor, "Timed out")
+    assert not offer(editor, "Retry").is_visible()
+    editor.find("#value").fill("sent")
+    offer(editor, "Retry").click()
+    expect_result(editor, "Set “k”")
+    assert client.get("k") == "sent"
+
+
+def test_overwrite_stores_the_type_in_the_hint(editor: Dashboard, client: RaftClient) -> None:
+    for key, hint, stored in [("k", 'the string "123"', "123"), ("unread", "the number 123", 123)]:
+        client.set(key, 5)
+        editor.submit("set", key, "123")
+        assert editor.text("#stored-as") == f"Stored as {hint}"
+        offer(editor, "Overwrite").click()
+        expect_result(editor, f"Set “{key}”")
+        assert client.get(key) == stored
+
+
+def test_a_key_that_has_expired_meanwhile_is_offered_its_ttl(editor: Dashboard, node: Node) -> None:
+    lease = node.http.post("/api/leases", {"ttl_ms": 600_000}).ok()["lease"]
+    node.http.post("/api/set", {"key": "leased", "value": "a", "lease": lease}).ok()
+    editor.submit("get", "leased")
+    node.http.request("DELETE", f"/api/leases/{lease}").ok()
+    editor.submit("set", "leased", "b")
+    offer(editor, "Overwrite").click()
+    offer(editor, "Set with a TTL of 10 min").click()
+    expect_result(editor, "Set “leased”")
+    assert node.http.get("/api/keys?key=leased").ok()["items"][0]["lease"]
+
+
+def test_a_conflict_shows_the_whole_value(editor: Dashboard, client: RaftClient) -> None:
+    client.set("k", "x" * 5000 + " the difference")
+    editor.submit("set", "k", "mine")
+    offer(editor, "Show all").click()
+    assert "the difference" in editor.text("#outcome")
+
+
+def test_base64_and_text_stand_for_the_same_bytes(editor: Dashboard, client: RaftClient) -> None:
+    def switch(name: str) -> str:
+        editor.page.get_by_role("radio", name=name).check()
+        return editor.find("#value").input_value()
+
+    client.set("crlf", b"a\r\nb")
+    editor.submit("get", "crlf")
+    assert [switch("Base64"), switch("Text")] == ["YQ0KYg==", "a\nb"]
+    client.set("binary", b"\xff\x00")
+    editor.submit("get", "binary")
+    assert switch("Text") == "/wA="
+    assert "was not converted" in editor.text("#outcome")
+
+
+def test_the_url_names_the_key_in_the_form(editor: Dashboard, client: RaftClient) -> None:
+    client.set("other", "second")
+    editor.find("#value").fill("typed")
+    editor.row("other").get_by_role("button", name="Edit").click()
+    expect_result(editor, "You have unsaved changes")
+    assert editor.page.url.endswith("key=k")
+    editor.page.evaluate("() => { location.hash = '#/keys?key=linked' }")
+    offer(editor, "edit “linked”").wait_for()
+    assert editor.page.evaluate("() => location.hash") == "#/keys?key=k"
+    offer(editor, "edit “linked”").click()
+    expect(editor.page).to_have_url(f"{editor.url}#/keys?key=linked")
+
+
+@pytest.mark.parametrize("first", ["finished", "slow"])
+def test_ctrl_enter_twice_writes_once(editor: Dashboard, first: str) -> None:
+    # Both presses get their times here, so that the host's speed does not matter.
+    def press(at: int) -> None:
+        script = """(field, at) => {
+          const options = { key: "Enter", ctrlKey: true, bubbles: true, cancelable: true };
+          const event = new KeyboardEvent("keydown", options);
+          field.dispatchEvent(Object.defineProperty(event, "timeStamp", { value: at }));
+        }"""
+        editor.find("#value").evaluate(script, at)
+
+    held: list[Route] = []
+    editor.page.route("**/api/set*", lambda route: held.append(route), times=1)
+    editor.find("#value").fill("mine")
+    editor.requests.clear()
+    press(0)
+    eventually(lambda: editor.text("#key") == "" and held, "the write is under way")
+    if first == "slow":
+        press(2000)
+    held[0].continue_()
+    expect_result(editor, "Set “k”")
+    if first == "finished":
+        press(200)
+    offer(editor, "Undo").click()
+    expect(editor.find("#value")).to_have_value("first")
+    assert sum("/api/raw" in url for url in editor.requests) == 2, "each write reads the key first"
+
+
+def test_a_double_click_retries_one_job(
+    node: Node, client: RaftClient, open_dashboard: OpenDashboard
+) -> None:
+    for n in range(12):
+        queue = fail_job(client, "mail", n)
+    dashboard = open_dashboard(node, view="queues?queue=mail&state=failed")
+    rows = dashboard.find("#job-rows li")
+    retry = rows.nth(8).get_by_role("button", name="Retry")
+    retry.click()
+    expect(rows).to_have_count(11)
+    assert dashboard.page.evaluate("() => scrollY") > 300, "the list keeps its position"
+    # The second click arrives when the next job is under the pointer.
+    retry.hover()
+    dashboard.page.mouse.down(click_count=2)
+    dashboard.page.mouse.up(click_count=2)
+    rows.first.get_by_role("button", name="Retry").click()
+    expect(dashboard.find("#job-outcome")).to_have_text("Job 1 of mail was requeued.")
+    assert queue.counts().failed == 10
+
+
+def test_an_edited_job_keeps_its_exception(
+    node: Node, client: RaftClient, open_dashboard: OpenDashboard
+) -> None:
+    fail_job(client, "mail", "ann", "no such user")
+    client.set(f"mail/failed/{1:020}", "anne")
+    dashboard = open_dashboard(node, view="queues")
+    assert "no such user" in dashboard.text(".jobs .exception")
