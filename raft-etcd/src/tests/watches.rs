@@ -1,8 +1,9 @@
+use raft_core::kv::{Key, Keys};
 use raft_core::types::LogIndex;
 use serde_json::{Value, json};
 
 use super::{SingleNodeBackend, done, message};
-use crate::messages::WatchResponse;
+use crate::messages::{WatchCreateRequest, WatchResponse};
 use crate::watch::{MESSAGE_BYTES, Response, Stream};
 use crate::{Error, MemberIdentity, Message as _, calls};
 
@@ -64,6 +65,30 @@ fn watches_get_free_ids_or_a_refusal() {
     let ends: Vec<_> =
         sent(&mut stream).iter().map(|sent| (sent.watch_id, sent.canceled, sent.compact_revision)).collect();
     assert_eq!(ends, [(1, true, 0), (2, true, 7)]);
+}
+
+#[test]
+fn a_watch_keeps_only_the_start_of_a_long_key_and_selects_the_same_keys() {
+    let longest = "k".repeat(Key::MAX_LEN);
+    let long = |last: &str| format!("{longest}{longest}{last}");
+    let stored = ["a", &longest[1..], &longest, "l"];
+    for (key, range_end, expected) in [
+        (long("a"), String::new(), [false, false, false, false]),
+        (long("a"), long("b"), [false, false, false, false]),
+        (long("a"), "\0".to_owned(), [false, false, false, true]),
+        ("b".to_owned(), long("a"), [false, true, true, false]),
+        (longest.clone(), String::new(), [false, false, true, false]),
+    ] {
+        let request =
+            WatchCreateRequest { key: key.into(), range_end: range_end.into(), ..Default::default() };
+        let keys = Stream::new(MESSAGE_BYTES).create(request, LogIndex(1)).unwrap().keys;
+        assert_eq!(stored.map(|key| keys.contains(key.as_bytes())), expected);
+        let longest_bound = match keys {
+            Keys::One(key) => key.len(),
+            Keys::Range { from, to } => from.len().max(to.unwrap_or_default().len()),
+        };
+        assert!(longest_bound <= Key::MAX_LEN + 1, "{longest_bound}");
+    }
 }
 
 #[test]
