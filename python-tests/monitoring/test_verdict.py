@@ -7,6 +7,8 @@ import pytest
 from raft_harness import LONG_ELECTION_TIMEOUTS, JoiningNode, eventually, namespaces
 from raft_harness.cli import raft_server
 from raft_harness.ports import free_ports
+from raft_py import RaftClient, RaftNode
+from raft_py.batteries import ReplCounter
 
 pytestmark = pytest.mark.full
 
@@ -120,3 +122,21 @@ def test_a_single_holder_of_the_cluster_version_is_no_problem(make_cluster):
     eventually(is_shown_as_held, "all members report the hold")
     why = raft_server("client", "--endpoints", cluster.endpoints, "why", "-o", "json")
     assert json.loads(why.out)["reasons"] == []
+
+
+def test_members_with_different_state_machines_get_the_advice_for_a_refusal():
+    ports = free_ports(3)
+    peers = {name: f"127.0.0.1:{port}" for name, port in zip("abc", ports, strict=True)}
+    with (
+        RaftNode("a", ports[0], peers=peers, ephemeral=True, state_machine=ReplCounter()),
+        RaftNode("b", ports[1], peers=peers, ephemeral=True),
+        RaftClient([peers["a"], peers["b"]]) as client,
+    ):
+
+        def refusals():
+            return [it for it in client.explain()["reasons"] if "state machine" in it["detail"]]
+
+        eventually(lambda: len(refusals()) == 2, "each refuses the other")
+        assert all("fix the problem that it reports" in it["advice"] for it in refusals())
+        waiting = [it["advice"] for it in client.explain()["reasons"] if it["code"] == "not_admitted"]
+        assert [advice.partition(".")[0] for advice in waiting] == ["Start c"] * 2

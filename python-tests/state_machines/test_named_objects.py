@@ -176,6 +176,7 @@ def test_a_rolling_restart_adds_an_object(tmp_path: Path) -> None:
             nodes[name].propose(INC)
             if name == "n0":
                 eventually(lambda: "object_unused" in str(nodes["n0"].explain()), "it says why")
+                assert "A plain raft-server cannot run objects" in str(nodes["n0"].explain())
                 with pytest.raises(OtherStateMachineError, match=r"once all members have it: n\d lacks it"):
                     hits.inc()
         assert (hits.inc(), nodes["n0"].query(GET), nodes["n0"].get("k")) == (1, 4, 1)

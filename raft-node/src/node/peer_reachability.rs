@@ -8,6 +8,7 @@ use raft_core::types::{NodeId, Time};
 
 use super::quorum_loss::RECOVER_ADVICE;
 use super::{Reason, members};
+use crate::api::protocol::PEER_REFUSES;
 use crate::node::transport::{ConnectFailureKind, LinkStates};
 use crate::settings::config::{Config, is_loopback, split_address};
 
@@ -70,20 +71,16 @@ pub(super) fn unreachable(
             return silent(consensus, peer, detail);
         }
         ConnectFailureKind::Refusal if never_joined(consensus, peer) => format!(
-            "Start {peer} with {flag} at an address of its own, or remove it with raft-server client members \
-             remove {peer}."
+            "{PEER_REFUSES}: fix the problem that it reports, start {peer} with {flag} at an address of its \
+             own, or remove it with raft-server client members remove {peer}."
         ),
         ConnectFailureKind::Refusal => {
-            format!(
-                "A server responds there: fix the problem that it reports, or the address of {peer} in \
-             --peers."
-            )
+            format!("{PEER_REFUSES}: fix the problem that it reports, or the address of {peer} in --peers.")
         }
-        ConnectFailureKind::Tls => {
-            "A server responds there. Either no member uses TLS, or all of them do, with valid certificates \
-            from the same certificate authority and correct clocks."
-                .to_owned()
-        }
+        ConnectFailureKind::Tls => format!(
+            "{PEER_REFUSES}. Either no member uses TLS, or all of them do, with valid certificates from the \
+             same certificate authority and correct clocks."
+        ),
         ConnectFailureKind::Network if never_joined(consensus, peer) => format!(
             "{peer} was added but has not been started yet: start it at {address} with {flag}, or remove it \
              with raft-server client members remove {peer}."
@@ -106,6 +103,12 @@ pub(super) fn unreachable(
     };
     let detail = format!("{peer} cannot be reached at {address}: {error}");
     Some(Reason::about(peer, "peer_unreachable", detail, advice))
+}
+
+/// Whether a server at a peer's address has refused the last connection. Starting the peer would not help.
+pub(super) fn is_refusing(peer: &NodeId, states: &LinkStates) -> bool {
+    let state = states.of(peer);
+    state.error.is_some() && matches!(state.obstacle, ConnectFailureKind::Refusal | ConnectFailureKind::Tls)
 }
 
 /// Whether a peer was added to the cluster but has never connected.

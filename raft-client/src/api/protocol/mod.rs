@@ -41,6 +41,9 @@ pub const MAX_TIMEOUT_MS: u64 = 60_000;
 /// The longest time limit for requests that take longer in a large store, in milliseconds.
 pub const MAX_LONG_TIMEOUT_MS: u64 = 3_600_000;
 
+/// The advice for an unreachable peer starts with this if a server at its address refuses the connection.
+pub const PEER_REFUSES: &str = "A server responds there";
+
 /// The type of a problem starts with this. The code follows.
 pub const PROBLEM_TYPE: &str = "urn:raft:problem:";
 

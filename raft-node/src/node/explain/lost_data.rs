@@ -28,7 +28,12 @@ const JOINING_ADVICE: &str = "\
     If it makes no progress, check that `raft-server client members list` still names it, and that the \
     leader can reach it.";
 
-pub(super) fn standing(config: &Config, replica: &Replica) -> Option<Reason> {
+/// `is_refusing` tells whether a peer runs, but refuses this node's connection.
+pub(super) fn standing(
+    config: &Config,
+    replica: &Replica,
+    is_refusing: impl Fn(&NodeId) -> bool,
+) -> Option<Reason> {
     let consensus = replica.consensus();
     let admission = consensus.admission();
     let needed = consensus.configuration().witnesses();
@@ -71,22 +76,16 @@ pub(super) fn standing(config: &Config, replica: &Replica) -> Option<Reason> {
             ("not_admitted", detail.to_owned(), ADMISSION_ADVICE.to_owned())
         }
         (AdmissionState::Waiting { witnesses }, None) => {
-            let missing = others(consensus).filter(|peer| !witnesses.contains(*peer));
-            let missing = missing.map(NodeId::as_str).collect::<Vec<_>>();
-            let count = missing.len();
-            let missing = missing.join(", ");
+            let missing: Vec<_> = others(consensus).filter(|peer| !witnesses.contains(*peer)).collect();
             let hint = if witnesses.is_empty() { default_peers_hint(config) } else { String::new() };
             let detail = format!(
-                "This node's data directory is new, so it is waiting for {count} more of these members: \
-                 {missing}{hint}"
+                "This node's data directory is new, so it is waiting for {} more of these members: {}{hint}",
+                missing.len(),
+                names(&missing)
             );
-            let advice = format!(
-                "{}A new cluster forms once all {} members have connected. From then on, a quorum is enough.",
-                // The hint has already said so.
-                if hint.is_empty() { format!("Start {missing}. ") } else { String::new() },
-                consensus.configuration().voter_count()
-            );
-            ("not_admitted", detail, advice)
+            // The hint has already said which to start.
+            let stopped = missing.into_iter().filter(|peer| hint.is_empty() && !is_refusing(peer));
+            ("not_admitted", detail, formation_advice(consensus, &stopped.collect::<Vec<_>>()))
         }
         (AdmissionState::Wiped { peer, known }, None) => {
             let evidence = wiped_evidence(config, replica, peer, *known);
@@ -95,6 +94,18 @@ pub(super) fn standing(config: &Config, replica: &Replica) -> Option<Reason> {
         }
     };
     Some(Reason::about(&config.node_id, code, detail, advice))
+}
+
+fn formation_advice(consensus: &Consensus, stopped: &[&NodeId]) -> String {
+    let start = if stopped.is_empty() { String::new() } else { format!("Start {}. ", names(stopped)) };
+    format!(
+        "{start}A new cluster forms once all {} members have connected. From then on, a quorum is enough.",
+        consensus.configuration().voter_count()
+    )
+}
+
+fn names(members: &[&NodeId]) -> String {
+    members.iter().map(|member| member.as_str()).collect::<Vec<_>>().join(", ")
 }
 
 /// Says why a member is taken to have lost its data. It names the directory, because a relative path and

@@ -153,7 +153,10 @@ pub(super) fn unused(NodeView { replica, states, objects, .. }: NodeView<'_>) ->
             |peer: &&NodeId| states.of(peer).end.is_some_and(|end| end.objects.version_of(name).is_none());
         let peer = others(replica.consensus()).find(lacks)?;
         let detail = format!("The cluster does not run the object {name} yet, because {peer} lacks it");
-        let advice = format!("Do a rolling restart of the members with {name}: it then accepts commands.");
+        let advice = format!(
+            "Do a rolling restart of the members with {name}: it then accepts commands. A plain raft-server \
+             cannot run objects, so run the application in its place."
+        );
         Some(Reason::about(peer, "object_unused", detail, advice))
     };
     objects.iter().filter(|object| object.current() == 0).filter_map(reason).collect()

@@ -292,7 +292,7 @@ fn a_new_node_says_once_which_peers_to_start() {
     let replica = receiving(&["a", "b", "c"], []);
     let mut config = Config::new(id("a"), 1);
     let text = |config: &Config| {
-        let reason = lost_data::standing(config, &replica).unwrap();
+        let reason = lost_data::standing(config, &replica, |_| false).unwrap();
         format!("{}. {}", reason.detail, reason.advice)
     };
     config.peers = crate::settings::config::documented_cluster();
@@ -306,7 +306,7 @@ fn a_new_node_says_that_its_cluster_needs_all_members() {
     for size in 2..=5 {
         let condition = format!("once all {size} members have connected. From then on");
         let replica = receiving(&["a", "b", "c", "d", "e"][..size], []);
-        let advice = lost_data::standing(&Config::new(id("a"), 1), &replica).unwrap().advice;
+        let advice = lost_data::standing(&Config::new(id("a"), 1), &replica, |_| false).unwrap().advice;
         assert!(advice.contains(&condition), "{advice}");
     }
 }
