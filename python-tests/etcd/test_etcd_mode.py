@@ -189,6 +189,8 @@ def test_no_security_option_is_ignored(refusal):
         ("--initial-cluster default=http://HERE,b=http://HERE", "runs a single node"),
         ("--initial-cluster-state existing", "--join"),
         ("--force-new-cluster", "raft-server recover"),
+        ("--discovery-insecure-transport --discovery-dial-timeout 2s --discovery-user a", "-user is not"),
+        ("--discovery-request-timeout 9s", "to form a cluster"),
         ("--config-file etcd.yml", "flags or variables"),
         ("--auto-tls=1", "raft-server certs"),
         ("--client-cert-aut", "unknown flag"),

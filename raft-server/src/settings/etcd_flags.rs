@@ -89,8 +89,8 @@ pub(crate) const FLAG_GROUPS: &[FlagGroup] = &[
          grpc-keepalive-min-time grpc-keepalive-interval grpc-keepalive-timeout socket-reuse-port? \
          socket-reuse-address? metrics enable-pprof? enable-distributed-tracing? distributed-tracing-address \
          distributed-tracing-service-name distributed-tracing-instance-id distributed-tracing-sampling-rate \
-         discovery-fallback proxy-failure-wait proxy-refresh-interval proxy-dial-timeout proxy-write-timeout \
-         proxy-read-timeout",
+         discovery-fallback discovery-insecure-transport? proxy-failure-wait proxy-refresh-interval \
+         proxy-dial-timeout proxy-write-timeout proxy-read-timeout",
         "it tunes etcd's implementation, and has no equivalent",
     ),
     ignored(
@@ -116,16 +116,22 @@ pub(crate) const FLAG_GROUPS: &[FlagGroup] = &[
     refused("root-password root-password-file", &[], NO_USERS),
     refused("initial-cluster-state", &["new"], "to join a cluster, run raft-server NAME PORT --join ADDRESS"),
     refused(
-        "discovery discovery-proxy discovery-srv discovery-srv-name discovery-token discovery-endpoints",
+        "discovery discovery-proxy discovery-srv discovery-srv-name discovery-token discovery-endpoints \
+         discovery-insecure-skip-tls-verify? discovery-cert discovery-key discovery-cacert discovery-user \
+         discovery-password",
         &[],
-        "to form a cluster, run raft-server NAME PORT --peers NAME=HOST:PORT,…",
+        NO_DISCOVERY,
     ),
+    refused("discovery-dial-timeout discovery-keepalive-time", &["2s"], NO_DISCOVERY),
+    refused("discovery-request-timeout", &["5s"], NO_DISCOVERY),
+    refused("discovery-keepalive-timeout", &["6s"], NO_DISCOVERY),
     refused("proxy", &["off"], "connect clients to the node directly"),
     refused("force-new-cluster?", &[], "use raft-server recover"),
     refused("config-file", &[], "pass the file's settings as flags or variables"),
 ];
 
 const FIXED_TLS: &str = "a node always offers TLS 1.2 and 1.3, with AEAD cipher suites only";
+const NO_DISCOVERY: &str = "to form a cluster, run raft-server NAME PORT --peers NAME=HOST:PORT,…";
 const NO_USERS: &str = "there are no users or passwords, so use access tokens (RAFT_TOKEN_FILE)";
 
 /// One of etcd's flags.

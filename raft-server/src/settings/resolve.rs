@@ -44,6 +44,7 @@ impl SettingLayers {
         if let Some(peers) = self.read("peers", parse_peers)? {
             builder.config_mut().peers = peers;
         }
+        self.check_join(builder.config())?;
         if let Some(storage) = self.storage()? {
             builder.config_mut().storage = storage;
         }
@@ -52,21 +53,36 @@ impl SettingLayers {
         Ok(NodeSettings { builder, log: self.log()?, drain_delay })
     }
 
-    /// Refuses `single` beside `peers` or `join` from the file or the environment, and names that source,
-    /// which the command line does not show. The setting itself refuses the flags.
+    /// Refuses `single` beside `peers` or `join` from the file or the environment. The setting itself refuses
+    /// the flags.
     fn check_single(&self, config: &Config) -> Result<(), SettingsError> {
         let is_single = self.read("single", switch)?.unwrap_or(false);
         if !is_single || config.peers == documented_cluster() {
             return Ok(());
         }
         let other = if config.join.is_empty() { "peers" } else { "join" };
+        self.refuse_unless_flag("single", other)
+    }
+
+    /// Refuses `join` beside `peers`, if one is from the file or the environment. The node refuses two flags.
+    fn check_join(&self, config: &Config) -> Result<(), SettingsError> {
+        if config.join.is_empty() || config.peers.is_empty() {
+            return Ok(());
+        }
+        self.refuse_unless_flag("join", "peers")?;
+        self.refuse_unless_flag("peers", "join")
+    }
+
+    /// Refuses a setting that contradicts `other`, and names the source of that, which the command line does
+    /// not show.
+    fn refuse_unless_flag(&self, name: &str, other: &str) -> Result<(), SettingsError> {
         let source = match self.effective_value(other) {
             Some((SettingSource::File, _)) => self.path.display().to_string(),
             Some((SettingSource::Environment, _)) => self.origin(other),
             Some((SettingSource::Flag, _)) | None => return Ok(()),
         };
-        let single = self.origin("single");
-        Err(format!("{single}: contradicts the setting {other} in {source}: give one of them"))
+        let origin = self.origin(name);
+        Err(format!("{origin}: contradicts the setting {other} in {source}: give one of them"))
     }
 
     /// Refuses settings that would have no effect.
