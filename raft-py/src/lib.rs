@@ -86,5 +86,8 @@ mod _native {
     const MAX_DIGITS: usize = super::codec::MAX_DIGITS;
 
     #[pymodule_export]
+    const MAX_ENCODED_BYTES: usize = super::values::MAX_ENCODED_BYTES;
+
+    #[pymodule_export]
     const VERSION: &str = env!("CARGO_PKG_VERSION");
 }

@@ -10,6 +10,7 @@ from raft_py._types import Tls
 __all__ = [
     "MAX_DEPTH",
     "MAX_DIGITS",
+    "MAX_ENCODED_BYTES",
     "VERSION",
     "AsyncWatcher",
     "Client",
@@ -52,6 +53,7 @@ _T = TypeVar("_T")
 
 MAX_DEPTH: int
 MAX_DIGITS: int
+MAX_ENCODED_BYTES: int
 VERSION: str
 
 def failure_codes() -> list[str]: ...

@@ -11,7 +11,15 @@ import warnings
 from collections.abc import Iterable, Mapping
 from typing import Any
 
-from raft_py._errors import BadRequestError, ConfigError, ConflictError, ProtocolError, RaftError
+from raft_py._errors import (
+    BadRequestError,
+    ConfigError,
+    ConflictError,
+    ProtocolError,
+    RaftError,
+    TooLargeError,
+)
+from raft_py._native import MAX_ENCODED_BYTES
 from raft_py._objects.class_registry import ClassRegistry
 from raft_py._objects.class_traits import traits_of
 from raft_py._objects.codec import Codec, DecodeError
@@ -95,8 +103,21 @@ class MachineProtocol:
                     '@replicated methods ignore "kwargs": use "named"', RuntimeWarning, stacklevel=3
                 )
             if self.stamps_calls and "stamp" not in command:
-                return with_stamp(self.caller_codec.encode(command, "the command"))
-        return self.caller_codec.encode(command, "the command")
+                return with_stamp(self.encode_request(command, "the command"))
+        return self.encode_request(command, "the command")
+
+    def encode_request(self, request: Any, what: str) -> bytes:
+        """Encodes a command or query as it is. `what` names it in messages.
+
+        Raises:
+            TooLargeError: no node accepts it. A small value that repeats its parts can have any size as JSON.
+        """
+        encoded = self.caller_codec.encode_within(MAX_ENCODED_BYTES, request, what)
+        if encoded is None:
+            raise TooLargeError(
+                f"{what} has over {MAX_ENCODED_BYTES} bytes as JSON, which no node accepts: split it up"
+            )
+        return encoded
 
     def undeclared_error(self, error: BaseException, trace: str) -> bytes:
         """Encodes an exception that is not in `errors`, after its command was rolled back."""
