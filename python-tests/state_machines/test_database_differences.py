@@ -14,6 +14,7 @@ from raft_harness.ports import free_ports
 from raft_harness.seeds import seed
 from raft_py import RaftNode, TooLargeError, replicated
 from raft_py._objects.replicated import binding_of
+from raft_py._sql import statement_rules
 from raft_py.database import Database, StatementError
 from raft_py.testing import open_database
 
@@ -225,3 +226,38 @@ def test_a_query_stops_reading_at_the_limit(
         assert len(result["$iterator"] if isinstance(result, dict) else result) == 8
         assert in_query(store, lambda db: sum(1 for _ in db.execute(ROWS, (20,)))) == 20
         assert len(store.db.execute(ROWS, (20,)).fetchall()) == 20, "a local read has no limit"
+
+
+@pytest.mark.parametrize("is_plain", [False, True])
+@pytest.mark.parametrize(
+    ("values", "row", "expected"),
+    [
+        (":a, :b, @c", [1, 2, 3], (1, 2, 3)),
+        ("$2, $1, $2", [1, 2], (1, 2, 1)),
+        (":a, ?, :a", [1, 2], (1, 2, 1)),
+        ("?2, :a, ?", [1, 2, 3, 4], (2, 3, 4)),
+        (":a, ?1, ?2", [1, 2], (1, 1, 2)),
+        ("?, ?1, :a", [1, 2], (1, 1, 2)),
+        (":a, @a, $a", [1, 2, 3], (1, 2, 3)),
+        (":a, @a, $a", {"a": 1}, (1, 1, 1)),
+        (":a, :b, :a", {"a": 1, "b": 2}, (1, 2, 1)),
+        ("':a?' /* :b */, ? -- :c\n, (SELECT :ö::d(e) AS a$b)", [1, 2], (":a?", 1, 2)),
+    ],
+)
+def test_every_python_replays_a_sequence_for_named_placeholders(
+    values: str, row: Any, expected: Any, is_plain: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A leader records these before Python 3.14."""
+    monkeypatch.setattr(statement_rules, "_NAMES_NEED_DICTIONARY", True)
+    sql = f"INSERT INTO t VALUES ({values})"
+    with open_store(tables="CREATE TABLE t (a, b, c)") as store:
+        writer = binding_of(store).host.writer  # type: ignore[union-attr]
+        rules = writer.rules(statement_rules.StatementRules)
+        writer.begin()
+        with writer.command(rules, {}):
+            for rows in ([row], [row, row]):
+                if is_plain:
+                    rules.replay_plain_change(sql, rows)
+                else:
+                    rules.replay(sql, False, rows)
+        assert list(map(tuple, writer.run_internal("SELECT * FROM t"))) == [expected] * 3

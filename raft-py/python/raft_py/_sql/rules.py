@@ -33,7 +33,7 @@ _STAMPED_FUNCTIONS = ("random", "randomblob", "current_date", "current_time", "c
 _HOST_FUNCTIONS = ("total_changes", "sqlite_version", "sqlite_source_id")
 
 # Comments, texts and quoted names.
-_QUOTED = re.compile(r"""--[^\n]*|/\*.*?\*/|'(?:[^']|'')*'|"[^"]*"|`[^`]*`|\[[^\]]*\]""", re.DOTALL)
+QUOTED = re.compile(r"""--[^\n]*|/\*.*?\*/|'(?:[^']|'')*'|"[^"]*"|`[^`]*`|\[[^\]]*\]""", re.DOTALL)
 _CLOCK_WORDS = ("'now'", "'localtime'", "'utc'")
 _NEEDS_STAMP = (
     r"\bCURRENT_(DATE|TIME|TIMESTAMP)\b|\brandom(blob)?(?=\s*\()",
@@ -141,7 +141,7 @@ def refused_text(sql: str, *, has_stamp: bool, can_defer: bool) -> str:
 
 def defer_setting(sql: str) -> bool | None:
     """Returns the value that `PRAGMA defer_foreign_keys` sets, or None for any other statement."""
-    uncommented = _QUOTED.sub(lambda quoted: " " if quoted[0][0] in "-/" else quoted[0], sql)
+    uncommented = QUOTED.sub(lambda quoted: " " if quoted[0][0] in "-/" else quoted[0], sql)
     match = _DEFER_PRAGMA.fullmatch(uncommented.strip().lower())
     return None if match is None else match[1] in ("1", "on", "true", "yes")
 
@@ -204,7 +204,7 @@ def parameter_names(sql: str) -> tuple[str, ...]:
 
 def constant_date_arguments(definition: str) -> Iterator[str]:
     """Yields the argument list of each date function in an index, CHECK or generated column."""
-    masked = _QUOTED.sub(lambda quoted: " " * len(quoted[0]), definition)
+    masked = QUOTED.sub(lambda quoted: " " * len(quoted[0]), definition)
     for start, end in _constant_expressions(masked):
         for call in _DATE_CALL.finditer(masked, start, end):
             yield definition[call.end() : _end_of_parenthesis(masked, call.end()) - 1]
@@ -234,7 +234,7 @@ def _end_of_parenthesis(stripped: str, inside: int) -> int:
 
 def _strip_literals(sql: str) -> str:
     """Returns a statement without its comments and texts."""
-    return _QUOTED.sub(_blank_literal, sql).strip()
+    return QUOTED.sub(_blank_literal, sql).strip()
 
 
 def _blank_literal(quoted: re.Match[str]) -> str:

@@ -4,12 +4,14 @@ replicas replay them. Both hash the changes."""
 from __future__ import annotations
 
 import sqlite3
+import sys
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any
 
 from raft_py._errors import BadRequestError
 from raft_py._sql.deferred_keys import DEFER_ALL
 from raft_py._sql.errors import MISSING_FUNCTION, SQLITE_ERRORS, portable_error
+from raft_py._sql.placeholders import bindable
 from raft_py._sql.rules import changes_schema, classify
 from raft_py._sql.statement_hash import StatementHasher
 from raft_py._sql.statement_record import Block, FunctionResults
@@ -17,6 +19,7 @@ from raft_py._sql.statement_recorder import StatementRecorder
 from raft_py._sql.writer import SqlRules, Writer
 
 _CANNOT_DEFER = "deferred foreign keys are refused until the cluster version is 7: upgrade all nodes to 0.6"
+_NAMES_NEED_DICTIONARY = sys.version_info >= (3, 14)
 
 
 class StatementRules(SqlRules):
@@ -101,6 +104,8 @@ class StatementRules(SqlRules):
 
     def replay(self, sql: str, may_fail: bool, rows: list[Any]) -> None:
         """Runs a step of a statement record."""
+        if _NAMES_NEED_DICTIONARY:
+            sql, rows = bindable(sql, rows)
         is_bulk = len(rows) > 1 and classify(sql).is_bulk
         run = sqlite3.Cursor.executemany if is_bulk else sqlite3.Cursor.execute
         for parameters in [rows] if is_bulk else rows:
@@ -120,6 +125,8 @@ class StatementRules(SqlRules):
 
     def replay_plain_change(self, sql: str, rows: list[Any]) -> None:
         """Like `replay`, but faster. It neither translates errors nor declares missing functions."""
+        if _NAMES_NEED_DICTIONARY:
+            sql, rows = bindable(sql, rows)
         self.hasher.track(sql)
         cursor = self.writer.sqlite.cursor()
         program = self._functions.program
