@@ -471,3 +471,9 @@ def test_full_queues() -> None:
         assert (queue.full(), queue.empty(), queue.qsize(), len(queue)) == (True, False, 2, 2)
         assert sorted([queue.get(), queue.get()]) == [1, 2]
         assert queue.get("none") == "none"
+
+
+@pytest.mark.parametrize("snapshot", [b"42", b"\x2a\0\0\0", b"", b"[]", b'["a", "b"]', b'{"state": 42}'])
+def test_a_snapshot_from_another_language_is_named_as_such(snapshot: bytes) -> None:
+    with pytest.raises(MachineFailure, match="Python replicas cannot be mixed with those in Rust or C"):
+        MachineHost(Bank()).restore(snapshot)

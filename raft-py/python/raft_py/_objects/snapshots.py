@@ -18,7 +18,7 @@ from typing import Any, TypeVar
 
 from raft_py import _native
 from raft_py._log import warn_visibly_once
-from raft_py._objects.codec import Codec
+from raft_py._objects.codec import Codec, DecodeError
 from raft_py._objects.collections_codec import unshared_in
 from raft_py._objects.object_state import CheckValue, ObjectState, Values
 from raft_py._objects.shared_references import restore_shared
@@ -29,6 +29,9 @@ T = TypeVar("T")
 # Between snapshots, a check of the state stops after encoding this many bytes.
 _CHECK_BUDGET = 1 << 20
 _STATE_KEY = b'{"state":'
+_NOT_FROM_PYTHON = (
+    "a Python object did not write it, and Python replicas cannot be mixed with those in Rust or C"
+)
 
 Pieces = list[bytes]
 """A snapshot before it is joined. Only `join` copies a large state just once, and without the GIL."""
@@ -174,8 +177,12 @@ class Snapshots:
         return [_STATE_KEY, *pieces, b',"shared":', shared, end]
 
     def _decode(self, snapshot: bytes) -> tuple[Any, list[Values]]:
+        if not snapshot.startswith((b"[", b"{")):
+            raise DecodeError(_NOT_FROM_PYTHON)
         decoded = self._codec.decode(snapshot, is_state=True)
         whole = decoded if isinstance(decoded, dict) else {"state": decoded, "shared": []}
+        if not _has_snapshot_form(whole):
+            raise DecodeError(_NOT_FROM_PYTHON)
         head, *elements = whole["state"]
         restore_shared(elements, whole["shared"])
         self._codec.note_undeclared(whole.get("undeclared", ()))
@@ -198,6 +205,11 @@ class Snapshots:
             state.replace(values, first, version=numbers[1])
         self.is_large = len(snapshot) > _CHECK_BUDGET
         return numbers
+
+
+def _has_snapshot_form(whole: dict[str, Any]) -> bool:
+    state = whole.get("state")
+    return "shared" in whole and type(state) is list and len(state) > 1 and type(state[0]) in (int, list)
 
 
 def without_references(pieces: Pieces) -> Pieces:
