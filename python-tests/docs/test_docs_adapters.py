@@ -1,10 +1,12 @@
 """Runs the adapters with the frameworks: their methods, and the settings in the README and a guide."""
 
 import http.cookiejar
+import importlib.util
 import json
 import shlex
 import subprocess
 import sys
+import sysconfig
 import urllib.error
 import urllib.request
 from functools import partial
@@ -26,6 +28,8 @@ pytestmark = [pytest.mark.full, pytest.mark.deadline(400)]
 
 @pytest.fixture(scope="module")
 def packages() -> Path:
+    if importlib.util.find_spec("flask_session"):  # .ci/python-versions installs those for its Python.
+        return Path(sysconfig.get_path("purelib"))
     subprocess.run([REPOSITORY / ".ci/venv", "target/frameworks", "python-tests/frameworks.txt"], check=True)
     return next(REPOSITORY.glob("target/frameworks/lib/*/site-packages"))
 
@@ -77,8 +81,8 @@ def raises(kind, call, *arguments):
         return True
 
 def caller(target, prefix=""):
-    def call(name, *arguments):
-        result = getattr(target, prefix + name)(*arguments)
+    def call(name, *arguments, **named):
+        result = getattr(target, prefix + name)(*arguments, **named)
         return asyncio.run(result) if inspect.iscoroutine(result) else result
     return call
 
@@ -93,18 +97,22 @@ for prefix in ("", "a"):
     assert call("get_many", ["a", 2, "b", "c"]) == {"a": 3, 2: [2], "b": 5}
     assert (call("touch", "a", None), call("touch", "b", 0), call("has_key", "b")) == (True, True, False)
     assert (call("delete", 2), call("delete_many", ["a"]), call("get", "a")) == (True, None, None)
-    with warnings.catch_warnings(action="error", category=CacheKeyWarning):
+    with warnings.catch_warnings():
+        warnings.simplefilter("error", CacheKeyWarning)
         for key in ("two words", "line\\n", "long" * 500):
             assert (call("add", key, 1), call("get", key), call("delete", key)) == (True, 1, True)
     assert (call("get_or_set", "d", 7), call("clear"), node.keys()) == (7, None, [])
+# An awaited call that used a thread would need an event loop.
+assert raises(StopIteration, RaftCache("__main__.node", {}).aclose().send, None)
 for options in ({"MAX_ENTRIES": 5}, {"MAX_BYTES": "5"}, {"MAX_BYTES": 0}, {"PREFIX": ""}):
     assert raises(ImproperlyConfigured, RaftCache, "", {"OPTIONS": options})
 
 limit = limits.parse("3/day")
 for scheme, strategies in (("raft", limits.strategies), ("async+raft", limits.aio.strategies)):
     storage = limits.storage.storage_from_string(f"{scheme}://{node.address}", prefix="l/")
-    for strategy in strategies.STRATEGIES.values():
-        call = caller(strategy(storage))
+    assert raises(ConfigError, lambda: caller(storage)("incr", "k", 1, elastic_expiry=True))
+    for name in ("fixed-window", "moving-window", "sliding-window-counter"):
+        call = caller(strategies.STRATEGIES[name](storage))
         assert [call("hit", limit) for _ in range(4)] + [call("test", limit)] == [1, 1, 1, 0, 0]
         reset_time, remaining = call("get_window_stats", limit)
         assert (remaining, 80_000 < reset_time - time.time() <= 86_400) == (0, True)
@@ -115,6 +123,15 @@ node.stop()
 for scheme in ("raft", "async+raft"):
     storage = limits.storage.storage_from_string(f"{scheme}://__main__.node", wrap_exceptions=True)
     assert raises(limits.errors.StorageError, caller(storage), "acquire_entry", "k", 1, 1)
+"""
+
+
+OLD_LIMITS = """
+import limits.storage, pytest
+
+del limits.storage.SlidingWindowCounterSupport
+with pytest.raises(ImportError, match="needs limits 4.1 or later"):
+    import raft_py.limits
 """
 
 
@@ -274,8 +291,16 @@ with app.app_context():
 
 @pytest.mark.parametrize(
     "program",
-    [EACH_METHOD, SESSIONS, OUTAGE, DJANGO_REDIS, FLASK, LOCAL_READS],
-    ids=["each method", "sessions survive errors", "outage", "django-redis", "flask", "local reads"],
+    [EACH_METHOD, OLD_LIMITS, SESSIONS, OUTAGE, DJANGO_REDIS, FLASK, LOCAL_READS],
+    ids=[
+        "each method",
+        "old limits",
+        "sessions survive errors",
+        "outage",
+        "django-redis",
+        "flask",
+        "local reads",
+    ],
 )
 def test_blocking_and_async_calls(program: str, packages: Path) -> None:
     env = environment()

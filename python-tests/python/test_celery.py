@@ -10,7 +10,7 @@ import signal
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from datetime import UTC, datetime, timedelta
+from datetime import datetime, timedelta, timezone
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -198,12 +198,12 @@ def test_the_store_hides_a_task_until_shortly_before_its_eta(
     node: RaftNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(delays, "_MAX_HOLD", 0.5)
-    eta = datetime.now(UTC) + timedelta(seconds=3)
+    eta = datetime.now(timezone.utc) + timedelta(seconds=3)
     with connect(node) as connection, connection.SimpleQueue("jobs") as jobs:
         jobs.put("tomorrow", headers={"eta": (eta + timedelta(1)).isoformat()})
         jobs.put("soon", headers={"eta": eta.isoformat()})
         message = jobs.get(timeout=TIMEOUT)
-        assert (eta - datetime.now(UTC)).total_seconds() <= 0.5
+        assert (eta - datetime.now(timezone.utc)).total_seconds() <= 0.5
         assert (message.payload, message.delivery_info["redelivered"]) == ("soon", False)
         message.ack()
         with pytest.raises(queue.Empty):

@@ -227,6 +227,9 @@ class RaftCache(BaseCache):
     async def aclear(self) -> None:
         await self._call(Mode.ASYNC, SharedCache.clear, None, False)
 
+    async def aclose(self, **options: Any) -> None:
+        """Does nothing, like `close`. The inherited method would start a thread for that."""
+
     def _pattern(self, pattern: str, version: int | None, prefix: str | None = None) -> str:
         prefix = cache_patterns.literal(str(self.key_prefix if prefix is None else prefix))
         return str(self.key_func(pattern, prefix, self.version if version is None else version))

@@ -18,6 +18,15 @@ from raft_py._errors import ConfigError, RaftError
 
 __all__ = ["AsyncRaftStorage", "RaftStorage"]
 
+if not hasattr(storage, "SlidingWindowCounterSupport"):
+    raise ImportError('raft_py.limits needs limits 4.1 or later: run pip install "limits>=4.1"')
+
+
+def _refuse_elastic(elastic_expiry: bool) -> None:
+    """Only `limits` 4 has that strategy, and passes the argument at each hit."""
+    if elastic_expiry:
+        raise ConfigError("the storage lacks the strategy fixed-window-elastic-expiry: use moving-window")
+
 
 class _Settings:
     """What both storages have in common."""
@@ -54,7 +63,8 @@ class RaftStorage(
     STORAGE_SCHEME = ["raft"]  # noqa: RUF012
     _mode = Mode.BLOCKING
 
-    def incr(self, key: str, expiry: int, amount: int = 1) -> int:
+    def incr(self, key: str, expiry: int, amount: int = 1, *, elastic_expiry: bool = False) -> int:
+        _refuse_elastic(elastic_expiry)
         return run_blocking(self._limits.incr(key, expiry, amount))
 
     def get(self, key: str) -> int:
@@ -94,7 +104,8 @@ class AsyncRaftStorage(_Settings, aio.Storage, aio.MovingWindowSupport, aio.Slid
     STORAGE_SCHEME = ["async+raft"]  # noqa: RUF012
     _mode = Mode.ASYNC
 
-    async def incr(self, key: str, expiry: int, amount: int = 1) -> int:
+    async def incr(self, key: str, expiry: int, amount: int = 1, *, elastic_expiry: bool = False) -> int:
+        _refuse_elastic(elastic_expiry)
         return await self._limits.incr(key, expiry, amount)
 
     async def get(self, key: str) -> int:
