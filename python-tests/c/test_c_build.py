@@ -1,6 +1,8 @@
 """The C library as it is installed, and the quick start compiled against it as a user would."""
 
+import os
 import re
+import shlex
 import shutil
 import subprocess
 from pathlib import Path
@@ -171,6 +173,25 @@ def test_no_static_needs_no_static_library(tmp_path: Path, monkeypatch: pytest.M
     (tmp_path / "libraft.so").write_text("shared")
     monkeypatch.setenv("BUILT", str(tmp_path))
     assert install(tmp_path / "prefix", "--no-static").library.read_text() == "shared"
+
+
+@pytest.mark.parametrize("name", ["My libs", "R&D", "a|b", "a\\b", "it's", 'a"b', "C#", "${a}"])
+def test_a_prefix_may_have_special_characters(name: str, tmp_path: Path) -> None:
+    require_tools("pkg-config", "cmake")
+    top = install(tmp_path / name, "--no-static").directory
+    env = {**os.environ, "PKG_CONFIG_PATH": f"{top}/lib/pkgconfig"}
+    flags = run("pkg-config", "--cflags", "--libs", "raft", env=env)
+    assert shlex.split(flags) == [f"-I{top}/include", f"-L{top}/lib", "-lraft"]
+    if "\\" in name:  # CMake takes it for a separator, but can use the files once they are moved.
+        top = top.rename(tmp_path / "moved")
+    (tmp_path / "CMakeLists.txt").write_text(
+        "cmake_minimum_required(VERSION 3.19)\nproject(user C)\nfind_package(raft REQUIRED)\n"
+        "get_target_property(found raft::raft INTERFACE_INCLUDE_DIRECTORIES)\n"
+        "get_target_property(library raft::raft IMPORTED_LOCATION)\n"
+        'message(STATUS "found ${found} and ${library}")\n'
+    )
+    said = run("cmake", "-S", tmp_path, "-B", tmp_path / "build", f"-DCMAKE_PREFIX_PATH={top}")
+    assert f"found {top}/include and {top}/lib/libraft.so.1" in said
 
 
 def test_the_installer_refuses_what_it_cannot_use() -> None:
