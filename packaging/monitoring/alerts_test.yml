@@ -21,7 +21,7 @@ tests:
       - { series: 'raft_problem{instance="b", code="object_failed", member="b"}', values: "1x40" }
       - { series: 'raft_http_requests_total{instance="a", status="2xx"}', values: "0+90x40" }
       - { series: 'raft_http_requests_total{instance="a", status="5xx"}', values: "0+10x40" }
-      - { series: 'raft_http_responses_total{instance="a", code="429"}', values: "0+15x40" }
+      - { series: 'raft_http_responses_total{instance="a", code="429"}', values: "0+45x40" }
       # Ten days and nine minutes after the tests' first moment; without TLS; in a hundred days.
       - { series: 'raft_certificate_expiry_timestamp_seconds{instance="a"}', values: "864540x40" }
       - { series: 'raft_certificate_expiry_timestamp_seconds{instance="b"}', values: "0x40" }
@@ -88,7 +88,7 @@ tests:
         alertname: RaftOverloaded
         exp_alerts:
           - exp_labels: { severity: warning, instance: a }
-            exp_annotations: { summary: "a rejects 1 requests per second" }
+            exp_annotations: { summary: "a rejects 3 requests per second" }
       - eval_time: 9m
         alertname: RaftNearLimit
         exp_alerts:
