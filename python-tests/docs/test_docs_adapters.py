@@ -136,7 +136,7 @@ with pytest.raises(ImportError, match="needs limits 4.1 or later"):
 
 
 SESSIONS = """
-import asyncio
+import asyncio, django
 from django.conf import settings
 from raft_py.django import SessionStore
 
@@ -155,14 +155,19 @@ def fails(kind, call):
         return True
 
 session["cart"] = "x" * 5000
-assert fails(TooLargeError, session.save) and fails(TooLargeError, lambda: asyncio.run(session.asave()))
-assert SessionStore(key).load() == asyncio.run(SessionStore(key).aload()) == {"user": "ann"}
+is_async = django.VERSION >= (5, 1)  # Earlier sessions have no async methods.
+assert fails(TooLargeError, session.save) and SessionStore(key).load() == {"user": "ann"}
+if is_async:
+    assert fails(TooLargeError, lambda: asyncio.run(session.asave()))
+    assert asyncio.run(SessionStore(key).aload()) == {"user": "ann"}
 session._cache.set("django.contrib.sessions.cached_db" + key, "x" * 5000)
 unknown = SessionStore("x" * 32)
 assert (unknown.load(), unknown.session_key) == ({}, None)
 node.stop()
 session = SessionStore(key)
-assert fails(RaftError, session.load) and fails(RaftError, lambda: asyncio.run(session.aload()))
+assert fails(RaftError, session.load)
+if is_async:
+    assert fails(RaftError, lambda: asyncio.run(session.aload()))
 assert session.session_key == key
 """
 
