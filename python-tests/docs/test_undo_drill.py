@@ -96,6 +96,7 @@ def guide(words: str) -> str:
 
 
 @pytest.mark.long
+@pytest.mark.deadline(900)
 def test_a_large_delete_is_undone_from_the_history_and_from_a_backup(operator: Operator) -> None:
     client = f"raft-server client --timeout {TIMEOUT}s"
     records = [

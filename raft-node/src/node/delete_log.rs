@@ -85,8 +85,9 @@ impl PendingDelete {
             Caller::Member => "(root)",
             Caller::Nobody => "(none)",
         };
+        let revision = revision.0;
         // The keys come last, so that none can be mistaken for an earlier field.
-        tracing::info!(target: "raft_node::deletes", count, revision = revision.0, %token, %range, "deleted keys");
+        tracing::info!(target: "raft_node::deletes", count, revision, %token, %range, "deleted keys");
     }
 
     fn describe(&self, answer: &Answer) -> Option<String> {
