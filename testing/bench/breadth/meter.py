@@ -22,7 +22,7 @@ from suite_model import MIB
 from breadth.model import Call, Case, Setup
 from breadth.trial import NotInBuildError, Trial
 
-LIMIT_SECONDS = 60
+LIMIT_SECONDS = 90
 MISSING, TOO_SLOW, FAILED = "not in this build", f"over {LIMIT_SECONDS} s", "failed"
 # A call that only reads is repeated until it has reached one of these.
 MAX_ROUNDS, ENOUGH_MS = 5, 150

@@ -88,7 +88,8 @@ def with_keys(system: str, trial: Trial) -> Shell:
     api = rows_etcd.Api(trial.deployment(system))
     rows_etcd.fill(api, trial.size)
     program = server_binary() if system == OURS else "etcdctl"
-    return Shell(trial, [program], ["--endpoints", api.cluster.endpoints])
+    timeout = "--timeout" if system == OURS else "--command-timeout"
+    return Shell(trial, [program], ["--endpoints", api.cluster.endpoints, timeout, "60s"])
 
 
 def with_backup(system: str, trial: Trial) -> Shell:
