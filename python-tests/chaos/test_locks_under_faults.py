@@ -22,11 +22,13 @@ from raft_harness import Cluster, MakeCluster, Node, Process, eventually
 from raft_harness.namespaces import NamespaceCluster, unavailable_reason
 from raft_harness.process import PYTHON_TESTS
 from raft_harness.python_binding import environment
+from raft_harness.releases import previous_package
 from raft_harness.seeds import seed
 
 pytestmark = pytest.mark.full
 
 SECONDS = float(os.environ.get("RAFT_LOCKS_SECONDS", "12"))
+DEADLINE = int(SECONDS * 1.2) + 90
 SEED = seed()
 TTL = 1.5
 MAX_EXPIRY_DELAY = 1.0
@@ -48,10 +50,12 @@ class WorkerEvent:
 
 
 class LockWorkers:
-    """The processes that share the lock, and one that watches who leads."""
+    """The processes that share the lock, and one that watches who leads. The first `old` ones run the
+    previous release."""
 
-    def __init__(self, cluster: Cluster, directory: Path) -> None:
+    def __init__(self, cluster: Cluster, directory: Path, old: int) -> None:
         self.cluster, self.directory = cluster, directory
+        self.old = old
         self.processes = [self._start(n) for n in range(WORKERS)]
         self.watcher = self._start(WORKERS, "watch")
 
@@ -60,7 +64,8 @@ class LockWorkers:
         where = [] if inside is None else ["ip", "netns", "exec", inside]
         nodes = [node.address for node in self.cluster]
         command = [*where, sys.executable, str(PROGRAM), task, str(TTL), *nodes]
-        return Process(command, self.directory / f"worker{n}", env=environment())
+        package = {"PYTHONPATH": str(previous_package())} if n < self.old else {}
+        return Process(command, self.directory / f"worker{n}", env=environment() | package)
 
     def events(self) -> list[WorkerEvent]:
         """All events so far, in order."""
@@ -170,13 +175,22 @@ def _longest_wait(events: list[WorkerEvent], faults: list[tuple[str, float]]) ->
     return longest
 
 
-@pytest.mark.deadline(int(SECONDS * 1.2) + 90)
-def test_a_lock_has_one_holder_whatever_fails(make_cluster: MakeCluster, tmp_path: Path, timed: bool) -> None:
+@pytest.mark.parametrize(
+    "old",
+    [
+        pytest.param(0, marks=pytest.mark.deadline(DEADLINE)),
+        # It may have to build that release.
+        pytest.param(WORKERS // 2, marks=[pytest.mark.long, pytest.mark.deadline(DEADLINE + 3000)]),
+    ],
+)
+def test_a_lock_has_one_holder_whatever_fails(
+    make_cluster: MakeCluster, tmp_path: Path, timed: bool, old: int
+) -> None:
     can_cut = unavailable_reason() is None
     cluster = make_cluster(3, kind=NamespaceCluster if can_cut else Cluster).start()
     names = [name for name in FAULTS if can_cut or "cut" not in name]
     chance = random.Random(SEED)
-    workers = LockWorkers(cluster, tmp_path)
+    workers = LockWorkers(cluster, tmp_path, old)
     struck: list[tuple[str, float]] = []
     try:
         workers.holder()

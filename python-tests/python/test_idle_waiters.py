@@ -59,6 +59,7 @@ def test_a_semaphore_waiter_lists_the_queue_only_when_a_permit_may_be_free(node,
 
 
 def test_an_idle_party_does_not_list_the_barrier_again(node, client, pool):
+    client.set("b/other", None)  # Without it, the party sees that too few keys exist, and never lists them.
     waiting = pool.submit(Barrier(client, "b", 2, SHORT_TTL).wait)
     wait_until_only_polled(node)
     assert (Barrier(client, "b", 2).wait(TIMEOUT), waiting.result(TIMEOUT)) == (1, 0)
@@ -96,9 +97,10 @@ async def count_descriptors(*arguments):
     return found
 
 async def main():
-    async with AsyncRaftClient([sys.argv[1]], timeout=60) as client, AsyncLock(client, "l", 600):
-        waits = [asyncio.create_task(AsyncLock(client, "l", 600).acquire()) for _ in range(200)]
-        while listed < len(waits):
+    async with AsyncRaftClient([sys.argv[1]], timeout=60) as client:
+        # Of many waiters for one lock, only the first would list it.
+        waits = [asyncio.create_task(AsyncLock(client, f"l{n % 20}", 600).acquire()) for n in range(220)]
+        while listed < 200:
             await asyncio.sleep(0.05)
         for wait in waits:
             wait.cancel()

@@ -31,13 +31,16 @@ from raft_py import (
     RaftClient,
     RaftError,
     RaftNode,
+    Semaphore,
 )
 from raft_py._kv.requests import Request
+from raft_py._recipes import shared_queue
 
 pytestmark = pytest.mark.full
 
 # Much longer than any of these tests waits.
 TTL = 300
+LOCK_FILES = "lock_base.py", "local_waiting.py", "lease.py", "recipe_io.py"
 
 
 @pytest.fixture
@@ -103,8 +106,9 @@ def test_closing_a_client_ends_what_was_released_in_an_outage(tmp_path: Path) ->
 
 
 def is_transaction_of_waiter(request: Request[Any], node: RaftNode) -> bool:
-    """The first transaction only joins the queue."""
-    return request.path == "/api/txn" and bool(node.keys("barrier/"))
+    """Whether it writes. The first transaction only joins the queue."""
+    is_write = '"set"' in request.body or '"delete"' in request.body
+    return request.path == "/api/txn" and is_write and bool(node.keys("barrier/"))
 
 
 def test_a_barrier_keeps_its_time_limit_if_only_reads_work(node: RaftNode) -> None:
@@ -175,13 +179,13 @@ def test_the_command_has_a_lease_that_no_other_cluster_has() -> None:
     assert keys() != keys()
 
 
-def _is_interrupted(call: Callable[[], object], step: int) -> bool:
+def _is_interrupted(call: Callable[[], object], step: int, files: tuple[str, ...] = LOCK_FILES) -> bool:
     """Raises KeyboardInterrupt at one of the points where Python handles signals. Returns whether the call
     got that far."""
     steps = itertools.count()
 
     def profile(frame: FrameType, event: str, _: object) -> None:
-        is_ours = frame.f_code.co_filename.endswith(("lock_base.py", "lease.py", "recipe_io.py"))
+        is_ours = frame.f_code.co_filename.endswith(files)
         if is_ours and event in ("call", "c_return") and next(steps) == step:
             raise KeyboardInterrupt
 
@@ -208,6 +212,21 @@ def test_ctrl_c_at_any_moment_leaves_no_lock_without_an_owner(node: RaftNode) ->
         assert node.keys() == [], f"step {step} of release"
         if not is_interrupted:
             break
+    assert step > 30
+
+
+@pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")
+def test_ctrl_c_at_any_moment_leaves_no_permit_and_no_place_at_a_gate(node: RaftNode) -> None:
+    files = "raft_py/recipes.py", "local_waiting.py", "shared_queue.py"
+    semaphore = Semaphore(node, "s", 2, TTL)
+    queue = shared_queue.shared_queue(node._backend, "s/", 2)
+    with Semaphore(node, "s", 2, TTL):  # A contender that is alone skips the second gate.
+        for step in itertools.count():
+            if not _is_interrupted(semaphore.acquire, step, files):
+                break
+            assert len(node.keys()) == 1, f"step {step}"
+            assert (semaphore._held, semaphore._gate._places, queue.gate._places) == ({}, [], []), step
+    semaphore.release()
     assert step > 30
 
 

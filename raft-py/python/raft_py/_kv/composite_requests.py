@@ -83,6 +83,12 @@ def set_each(prefix: str, items: Iterable[tuple[str, str]], ttl: float | None) -
     return ",".join([f'{start}{digits}","value":{value}{end}' for digits, value in items])
 
 
+def without_value(key: str) -> Operation:
+    """Reads the properties of a key. Its result is a list with its `KeyValue`, or an empty one."""
+    text = json.dumps({"get": {"key": key, "values": False}})
+    return Operation(text, lambda found: [key_value(row) for row in found["items"]])
+
+
 def run_all(operations: Sequence[Operation]) -> Request[Transacted]:
     """Runs operations in one transaction. Unlike `transact`, it accepts listings that end at their limit."""
 

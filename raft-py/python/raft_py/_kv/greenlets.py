@@ -11,9 +11,11 @@ from __future__ import annotations
 import contextlib
 import math
 import sys
+import time
 from collections.abc import Callable
 from functools import partial
 from importlib import import_module
+from types import BuiltinFunctionType
 from typing import Any, NamedTuple
 
 from raft_py import _interpreter_exit, _native, _threads
@@ -100,6 +102,10 @@ class _Inbox:
     def is_used_by(self, greenlet: object) -> bool:
         """Whether a greenlet is the reader, or is within a call."""
         return greenlet is self._reader or greenlet in self._callers
+
+    def sleep(self, seconds: float) -> None:
+        """Lets the other greenlets run for so long."""
+        self._library.new_event().wait(seconds)
 
     def call(
         self,
@@ -201,6 +207,19 @@ def _inbox_of(hub: object, loop_greenlet: object, library: Callable[[], _Library
         _thread_state.inbox = inbox
     # A signal handler or a finalizer that runs in the reader, or within another call, would wait for itself.
     return None if inbox.is_used_by(caller) else inbox
+
+
+def can_yield() -> bool:
+    """Whether `sleep` lets other greenlets run."""
+    return _inbox() is not None or not isinstance(time.sleep, BuiltinFunctionType)
+
+
+def sleep(seconds: float) -> None:
+    """As `time.sleep`, but it also yields if the program has patched only its sockets."""
+    if (inbox := _inbox()) is None:
+        time.sleep(seconds)
+    else:
+        inbox.sleep(seconds)
 
 
 def call_yielding(
