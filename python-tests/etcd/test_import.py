@@ -1,11 +1,12 @@
 """`raft-server import`. The source is a cluster of our nodes, or of the real etcd in RAFT_IMPORT_ETCD."""
 
+import json
 import os
 import signal
 import threading
 import time
 from base64 import b64decode, b64encode
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
@@ -98,8 +99,8 @@ def run_import(source: Cluster, target: Cluster, *options: str | Path) -> Comman
 
 
 @contextmanager
-def following(source: Cluster, target: Cluster) -> Iterator[Process]:
-    ends = ["--from-etcd", source.endpoints, "--endpoints", target.endpoints]
+def following(source: str, target: Cluster) -> Iterator[Process]:
+    ends = ["--from-etcd", source, "--endpoints", target.endpoints]
     importer = Process([server_binary(), "import", "--follow", *ends], target.directory / "import.log")
     try:
         eventually(lambda: "Following etcd" in importer.output(), "the first copy is complete")
@@ -127,7 +128,6 @@ def test_a_copy_has_the_keys_and_the_leases(make_cluster: MakeCluster) -> None:
 
     done = run_import(source, target, "--prefix", "lock/")
     assert (done.code, done.out.partition(",")[0]) == (0, "Copied 3 keys and 3 leases"), done
-    assert "Revisions restart" not in done.err
     created = {item["key"]: item["created"] for item in target[0].http.get("/api/keys").ok()["items"]}
     assert created["lock/c"] < created["lock/a"] < created["lock/b"], "the lock has the same holder"
     assert len(created) == 3
@@ -170,7 +170,7 @@ def test_keys_beyond_the_limits_are_named_before_any_write(make_cluster: MakeClu
 def test_a_value_that_is_too_large_is_named_while_following(make_cluster: MakeCluster) -> None:
     source = make_source(make_cluster, 1)
     target = make_cluster(1, arguments=["--max-value-bytes", "1000"]).start()
-    with following(source, target) as importer:
+    with following(source.endpoints, target) as importer:
         put(source, b"big", bytes(1 << 20))
         assert importer.wait(TIMEOUT) == 2
         assert 'the value of "big" has 1048576 bytes: raise --max-value-bytes' in importer.output()
@@ -188,7 +188,7 @@ def test_it_follows_through_failovers_and_a_compaction(make_cluster: MakeCluster
         put(source, key)
     revoked = grant(source, 600)
     put(source, b"revoked", lease=revoked)
-    with following(source, target) as importer:
+    with following(source.endpoints, target) as importer:
         put(source, b"new", lease=grant(source, 600))
         call(source, "kv/deleterange", {"key": text(b"goes")})
         become_equal()
@@ -225,7 +225,7 @@ def test_it_follows_through_failovers_and_a_compaction(make_cluster: MakeCluster
 def test_leases_last_as_long_as_in_etcd(make_cluster: MakeCluster) -> None:
     source = make_source(make_cluster, 1)
     target = make_cluster(1).start()
-    with following(source, target):
+    with following(source.endpoints, target):
         # The first copy can take longer than the TTL.
         lease = grant(source, 2)
         put(source, b"alive", lease=lease)
@@ -249,7 +249,7 @@ def test_a_lease_that_the_cluster_lost_is_copied_again(make_cluster: MakeCluster
     holder = grant(source, 600)
     put(source, b"lock/z", lease=holder)
     put(source, b"lock/a", lease=grant(source, 600))
-    with following(source, target) as importer:
+    with following(source.endpoints, target) as importer:
         call(target, "lease/revoke", {"ID": holder})
         importer.send(signal.SIGINT)
         assert importer.wait(TIMEOUT) == 0
@@ -348,10 +348,103 @@ def test_an_etcd_that_does_not_respond_is_named() -> None:
 
 
 @pytest.mark.full
-def test_a_held_cluster_gets_the_keys_and_a_warning_about_revisions(make_cluster):
-    source, target = make_cluster(1).start(), make_cluster(1, arguments=["--max-cluster-version=5"]).start()
-    for _ in range(30):
-        put(source, b"k")
-    done = run_import(source, target)
-    assert (done.code, "Revisions restart" in done.err) == (0, True), done
+def test_nothing_is_copied_if_the_revision_cannot_be_raised(make_cluster: MakeCluster) -> None:
+    source = make_source(make_cluster, 1)
+    target = make_cluster(1, arguments=["--max-cluster-version=5"]).start()
+    put(source, b"k", lease=grant(source, 600))
+    assert "--no-revision-bump" in run_import(source, target).one_line_error()
+    assert (content(target), leases(target)) == ({}, {})
+    assert run_import(source, target, "--no-revision-bump").code == 0
     assert content(target) == content(source)
+
+
+@pytest.mark.full
+def test_a_user_is_ignored_if_etcd_has_no_authentication(make_cluster: MakeCluster) -> None:
+    source = make_source(make_cluster, 1)
+    target = make_cluster(1).start()
+    put(source, b"k")
+    done = run_import(source, target, "--user", "a:b")
+    assert (done.code, content(target)) == (0, content(source)), done
+
+
+Request = dict[str, Any]
+
+
+@contextmanager
+def relay(source: Cluster, admits: Callable[[Request], bool]) -> Iterator[str]:
+    """Forwards calls to etcd, except watches. Closes the connection of a range that it does not admit."""
+
+    class Relay(BaseHTTPRequestHandler):
+        def do_POST(self) -> None:
+            request = json.loads(self.rfile.read(int(self.headers["content-length"])))
+            if self.path == "/v3/watch" or (self.path == "/v3/kv/range" and not admits(request)):
+                return
+            body = json.dumps(call(source, self.path.removeprefix("/v3/"), request)).encode()
+            self.send_response(200)
+            self.send_header("content-length", str(len(body)))
+            self.send_header("connection", "close")
+            self.end_headers()
+            self.wfile.write(body)
+
+    with HTTPServer(("127.0.0.1", 0), Relay) as server:
+        threading.Thread(target=server.serve_forever, args=[0.01]).start()
+        try:
+            yield f"127.0.0.1:{server.server_port}"
+        finally:
+            server.shutdown()
+
+
+def loaded_keys(source: Cluster, request: Request) -> int:
+    """The number of values that etcd loads for a range."""
+    if request.get("count_only"):
+        return 0
+    bounds = {"key": request["key"], "range_end": request["range_end"], "count_only": True}
+    count = int(call(source, "kv/range", bounds).get("count", 0))
+    return count if "min_mod_revision" in request else min(count, int(request["limit"]))
+
+
+@pytest.mark.parametrize("change", [b"other", b"app/0000", b"app/0500", b"app/1499"])
+@pytest.mark.full
+def test_pages_and_the_last_check_are_small(make_cluster: MakeCluster, change: bytes) -> None:
+    source = make_source(make_cluster, 1)
+    target = make_cluster(1, env=LONG_REQUEST_TIMEOUT).start()
+    for first in range(0, 1500, 100):
+        puts = [{"request_put": {"key": text(b"app/%04d" % n)}} for n in range(first, first + 100)]
+        call(source, "kv/txn", {"success": puts})
+    loaded = []
+
+    def admits(request: Request) -> bool:
+        if "revision" in request:
+            put(source, change)
+        loaded.append(loaded_keys(source, request))
+        return True
+
+    with relay(source, admits) as address:
+        ends = ["--from-etcd", address, "--endpoints", target.endpoints]
+        done = raft_server("import", *ends, "--prefix=app/", f"--timeout={TIMEOUT}s")
+    assert (done.code, len(content(target)), max(loaded)) == (0, 1500, 500), done
+    assert ("the cluster lacks these changes" in done.err) == (change != b"other")
+
+
+@pytest.mark.full
+def test_a_page_that_fails_is_halved_down_to_one_key(make_cluster: MakeCluster) -> None:
+    source = make_source(make_cluster, 1)
+    target = make_cluster(1).start()
+    for n in range(6):
+        put(source, b"%d" % n)
+    with relay(source, lambda request: loaded_keys(source, request) == 0) as address:
+        done = raft_server("import", "--from-etcd", address, "--endpoints", target.endpoints, "--timeout=2s")
+    assert (done.code, "TLS" in done.err) == (3, False), done
+    with relay(source, lambda request: loaded_keys(source, request) <= 1) as address:
+        done = raft_server("import", "--from-etcd", address, "--endpoints", target.endpoints)
+    assert (done.code, content(target)) == (0, content(source)), done
+
+
+@pytest.mark.full
+def test_following_fails_if_etcd_still_changes_at_its_end(make_cluster: MakeCluster) -> None:
+    source = make_source(make_cluster, 1)
+    target = make_cluster(1).start()
+    with relay(source, lambda _: put(source, b"k") > 0) as address, following(address, target) as importer:
+        importer.send(signal.SIGINT)
+        assert importer.wait(TIMEOUT) == 3
+        assert "the cluster lacks these changes: stop etcd's clients" in importer.output()

@@ -206,7 +206,8 @@ fn import_of_file(words: &[OsString], error: &clap::Error) -> Option<String> {
     let file = error.get(ContextKind::InvalidArg)?.to_string();
     let is_file = error.kind() == ErrorKind::UnknownArgument && (file == "-" || !file.starts_with('-'));
     (is_file && words.get(1)? == "import").then(|| {
-        format!("this command copies from a running etcd; for a file, run 'raft-server client import {file}'")
+        let file = crate::start_advice::shell([file]);
+        format!("this command copies from a running etcd; for a file, run: raft-server client import {file}")
     })
 }
 

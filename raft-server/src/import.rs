@@ -39,8 +39,8 @@ Examples:
   raft-server import --from-etcd https://etcd:2379 --cacert ca.crt --prefix /service/
 
 Exit codes: 0 success; 2 invalid usage, or etcd or the cluster rejected a request;
-3 etcd or the cluster could not be reached in time; 130 interrupted before the copy
-was complete.")]
+3 etcd or the cluster could not be reached in time, or --follow ended while etcd's
+keys still changed; 130 interrupted before the copy was complete.")]
 pub(crate) struct ImportArgs {
     /// etcd's endpoints; one reachable member is enough
     #[arg(long, value_name = "HOST:PORT,…")]
@@ -54,6 +54,9 @@ pub(crate) struct ImportArgs {
     /// Allow a cluster that has such keys already, and delete those that etcd lacks
     #[arg(long)]
     replace: bool,
+    /// Do not raise the cluster's revision above etcd's, which needs the role admin
+    #[arg(long)]
+    no_revision_bump: bool,
     #[command(flatten)]
     target: ConnectionArgs,
     /// The timeout of each request, as 5s or milliseconds; --follow retries indefinitely [default: 10s]
@@ -129,7 +132,7 @@ fn setting(name: &str) -> Option<String> {
 /// # Errors
 /// When etcd or the cluster refuses a request or does not respond.
 pub(crate) fn run(args: ImportArgs) -> Result<(), Failure> {
-    let ImportArgs { from_etcd, prefix, follow, replace, target, timeout, etcd } = args;
+    let ImportArgs { from_etcd, prefix, follow, replace, no_revision_bump, target, timeout, etcd } = args;
     let timeout = Duration::from_millis(timeout.unwrap_or(10_000));
     let import = Import {
         endpoints: split_endpoints(&from_etcd),
@@ -137,6 +140,7 @@ pub(crate) fn run(args: ImportArgs) -> Result<(), Failure> {
         user: etcd.user()?,
         prefix: prefix.unwrap_or_default(),
         replace,
+        bump_revision: !no_revision_bump,
         timeout,
     };
     let client = target.client(timeout, Consistency::Linearizable)?;
@@ -164,11 +168,10 @@ pub(crate) fn run(args: ImportArgs) -> Result<(), Failure> {
         }
     })?;
     print_stdout(&summary(imported));
-    report.warn_of_revisions(imported);
     Ok(())
 }
 
-fn summary(Imported { keys, leases, revision, deleted, .. }: Imported) -> String {
+fn summary(Imported { keys, leases, revision, deleted }: Imported) -> String {
     let counted = |count, noun| format!("{count} {noun}{}", if count == 1 { "" } else { "s" });
     let deletions = match deleted {
         0 => String::new(),
@@ -186,7 +189,6 @@ struct ProgressReporter {
     last_shown: Cell<Instant>,
     has_written: Cell<bool>,
     follows: Cell<bool>,
-    has_warned: Cell<bool>,
 }
 
 impl ProgressReporter {
@@ -195,7 +197,6 @@ impl ProgressReporter {
             last_shown: Cell::new(Instant::now()),
             has_written: Cell::new(false),
             follows: Cell::new(false),
-            has_warned: Cell::new(false),
         }
     }
 
@@ -213,7 +214,6 @@ impl ProgressReporter {
                 self.follows.set(true);
                 self.has_written.set(true);
                 print_stderr(&summary(imported));
-                self.warn_of_revisions(imported);
                 print_stderr("Following etcd. To switch, stop its clients and press Ctrl-C.");
             }
             Progress::Followed(revision) => self.print_throttled(&format!("At etcd's revision {revision}.")),
@@ -230,16 +230,6 @@ impl ProgressReporter {
         if self.last_shown.get().elapsed() >= PROGRESS_INTERVAL {
             self.last_shown.set(Instant::now());
             print_stderr(line);
-        }
-    }
-
-    fn warn_of_revisions(&self, imported: Imported) {
-        if !imported.is_above && !self.has_warned.get() {
-            self.has_warned.set(true);
-            print_stderr(
-                "Revisions restart, because the import could not raise them: that needs cluster version 6 \
-                 and the admin role. Restart etcd's clients.",
-            );
         }
     }
 

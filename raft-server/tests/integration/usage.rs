@@ -91,6 +91,8 @@ fn invalid_arguments_are_refused_on_one_line() {
         (&["cluster", "--io-threads", "x"], "--io-threads: "),
         (&["completions", "cmd"], "bash"),
         (&["import", "dump.json"], "raft-server client import dump.json"),
+        #[cfg(unix)]
+        (&["import", "my file;x.json"], "raft-server client import 'my file;x.json'"),
     ] {
         let line = refusal(&run(directory.path(), arguments));
         assert!(line.contains(word), "{arguments:?}: {word:?} is missing in {line}");

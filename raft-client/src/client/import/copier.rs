@@ -13,7 +13,8 @@ use raft_etcd::messages::{Event, EventType, KeyValue};
 use tokio::time::{Instant, sleep};
 
 use super::leases::LeaseCopier;
-use super::source::{KeySnapshot, Source, Watch};
+use super::pages::{self, KeySnapshot};
+use super::source::{Source, Watch};
 use super::target::{LEASE_LOST, Target, Write, shown};
 use super::{Import, ImportError, Imported, Progress, limits};
 
@@ -34,11 +35,18 @@ struct KeyVersion {
     created: i64,
     changed: i64,
     lease: i64,
+    /// The size of key and value.
+    bytes: usize,
 }
 
 impl KeyVersion {
     fn of(item: &KeyValue) -> KeyVersion {
-        KeyVersion { created: item.create_revision, changed: item.mod_revision, lease: item.lease }
+        KeyVersion {
+            created: item.create_revision,
+            changed: item.mod_revision,
+            lease: item.lease,
+            bytes: pages::size(item),
+        }
     }
 }
 
@@ -46,6 +54,7 @@ impl KeyVersion {
 type KeyIndex = BTreeMap<Bytes, KeyVersion>;
 
 pub(super) struct Copier<'a> {
+    import: &'a Import,
     source: &'a Source,
     target: &'a Target<'a>,
     leases: &'a LeaseCopier<'a>,
@@ -56,8 +65,6 @@ pub(super) struct Copier<'a> {
     etcd_id: u64,
     /// The cluster has all of etcd's changes up to this revision.
     revision: i64,
-    /// The cluster's writes have revisions above this one.
-    base_revision: u64,
     /// Whether the cluster had no keys, and gets all of etcd's.
     is_migration: bool,
     /// Whether only a comparison of all keys can bring the cluster up to date.
@@ -68,7 +75,7 @@ pub(super) struct Copier<'a> {
 impl<'a> Copier<'a> {
     /// Checks the cluster, and makes the first copy.
     pub(super) async fn begin(
-        import: &Import,
+        import: &'a Import,
         source: &'a Source,
         target: &'a Target<'a>,
         leases: &'a LeaseCopier<'a>,
@@ -90,6 +97,7 @@ impl<'a> Copier<'a> {
             )));
         }
         let mut copier = Copier {
+            import,
             source,
             target,
             leases,
@@ -99,7 +107,6 @@ impl<'a> Copier<'a> {
             deleted: 0,
             etcd_id,
             revision: 0,
-            base_revision: status.commit_index,
             needs_full_sync: true,
             leases_compared: Instant::now(),
         };
@@ -109,13 +116,11 @@ impl<'a> Copier<'a> {
     }
 
     pub(super) fn imported(&self) -> Imported {
-        let is_above = self.base_revision >= self.revision as u64;
         Imported {
             keys: self.known.len(),
             leases: self.leases.count(),
             deleted: self.deleted,
             revision: self.revision,
-            is_above,
         }
     }
 
@@ -145,20 +150,35 @@ impl<'a> Copier<'a> {
     }
 
     /// Renews the leases, and checks that etcd has the same keys. After following, it first copies what is
-    /// missing.
+    /// missing, and fails if etcd's keys still change.
     pub(super) async fn finish(&mut self, has_followed: bool) -> Result<Imported, ImportError> {
         self.check_source().await?;
         self.leases.compare().await?;
         self.leases.keep_all().await?;
-        let mut is_outdated = self.source.has_changed(self.revision, self.known.len()).await?;
-        if self.needs_full_sync || self.leases.has_lost() || is_outdated && has_followed {
+        if self.needs_full_sync || self.leases.has_lost() {
             self.copy_with_attempts().await?;
-            is_outdated = self.source.has_changed(self.revision, self.known.len()).await?;
+        } else if has_followed {
+            if !self.is_outdated().await? {
+                return Ok(self.imported());
+            }
+            self.copy_with_attempts().await?;
         }
-        if is_outdated {
+        if self.is_outdated().await? {
+            if has_followed {
+                return Err(ImportError::Unavailable(format!(
+                    "etcd's keys have changed since revision {}, and the cluster lacks these changes: stop \
+                     etcd's clients",
+                    self.revision
+                )));
+            }
             (self.report)(Progress::Outdated);
         }
         Ok(self.imported())
+    }
+
+    async fn is_outdated(&self) -> Result<bool, ImportError> {
+        let copied = self.known.iter().map(|(key, known)| (key, known.bytes));
+        pages::has_changed(self.source, self.revision, copied).await
     }
 
     fn require_full_sync(&mut self, reason: &'static str) {
@@ -227,14 +247,14 @@ impl<'a> Copier<'a> {
         let report = self.report;
         self.check_source().await?;
         let KeySnapshot { revision, items } =
-            self.source.state(|done, of| report(Progress::Read { done, of })).await?;
+            pages::read_all(self.source, |done, of| report(Progress::Read { done, of })).await?;
         if self.revision == 0 {
             limits::check(self.target, &items, self.known.len()).await?;
-            // Raise the cluster's revision above etcd's, so that clients never see it decrease. The gap
-            // leaves room for the writes that etcd accepts until its clients have moved.
-            let above = (revision as u64).saturating_add(RevisionTarget::GAP).min(RevisionTarget::MAX);
-            if self.target.bump_revision(above, self.is_migration).await? {
-                self.base_revision = self.base_revision.max(above);
+            if self.import.bump_revision {
+                // Clients must never see the revision decrease. The gap is for the writes that etcd accepts
+                // until its clients have moved.
+                let above = (revision as u64).saturating_add(RevisionTarget::GAP).min(RevisionTarget::MAX);
+                self.target.bump_revision(above, self.is_migration).await?;
             }
         }
         self.leases.keep_all().await?;

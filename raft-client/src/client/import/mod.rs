@@ -1,12 +1,13 @@
 //! Copies the keys and leases of a running etcd into a cluster, for `raft-server import`. It may change with
 //! any release.
 //!
-//! `source` reads etcd through its JSON gateway, and `target` writes to the cluster. `copier` decides what to
-//! write, and `leases` keeps the copied leases alive meanwhile.
+//! `source` reads etcd through its JSON gateway, `pages` keeps those reads small, and `target` writes to the
+//! cluster. `copier` decides what to write, and `leases` keeps the copied leases alive meanwhile.
 
 mod copier;
 mod leases;
 mod limits;
+mod pages;
 mod source;
 mod target;
 
@@ -32,6 +33,8 @@ pub struct Import {
     pub prefix: String,
     /// Whether the cluster may have such keys already. Those that etcd lacks are deleted.
     pub replace: bool,
+    /// Whether to raise the cluster's revision above etcd's. If that is impossible, nothing is copied.
+    pub bump_revision: bool,
     /// How long to try each request to etcd.
     pub timeout: Duration,
 }
@@ -53,8 +56,6 @@ pub struct Imported {
     pub deleted: usize,
     /// The keys are as etcd had them at this revision.
     pub revision: i64,
-    /// Whether the keys have higher revisions in the cluster than any that etcd has given out.
-    pub is_above: bool,
 }
 
 /// What an import reports while it runs.
@@ -84,7 +85,7 @@ pub enum Progress {
     Continues,
     /// It compares all keys again, for this reason.
     Compares(&'static str),
-    /// etcd's keys have changed since the last copy. The import ends without these changes.
+    /// etcd's keys have changed since the copy. An import that does not follow ends without these changes.
     Outdated,
 }
 
@@ -97,7 +98,7 @@ pub enum ImportError {
     /// etcd has more than the cluster accepts. Each line names a key or a limit.
     #[error("{}", .0.join("; "))]
     BeyondLimits(Vec<String>),
-    /// etcd or the cluster did not respond in time.
+    /// etcd or the cluster did not respond in time, or etcd's keys still changed when following ended.
     #[error("{0}")]
     Unavailable(String),
     /// The copy cannot continue from its revision, for this reason. A new one can succeed.

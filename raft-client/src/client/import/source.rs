@@ -11,9 +11,9 @@ use raft_core::kv::Keys;
 use raft_etcd::Error;
 use raft_etcd::json::{self, Json};
 use raft_etcd::messages::{
-    AuthenticateRequest, AuthenticateResponse, Empty, Event, KeyValue, LeaseLeasesResponse,
-    LeaseTimeToLiveRequest, LeaseTimeToLiveResponse, RangeRequest, RangeResponse, ResponseHeader,
-    WatchCreateRequest, WatchRequest, WatchResponse,
+    AuthenticateRequest, AuthenticateResponse, Empty, Event, LeaseLeasesResponse, LeaseTimeToLiveRequest,
+    LeaseTimeToLiveResponse, RangeRequest, RangeResponse, ResponseHeader, WatchCreateRequest, WatchRequest,
+    WatchResponse,
 };
 use serde_json::Value;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -23,12 +23,8 @@ use crate::client::api_request::{ApiRequest, Idempotency};
 use crate::client::connection::{Endpoint, JSON, StreamedBody, TransportError};
 use crate::network::tls::{Connector, TlsAdvice};
 
-/// The number of keys in the first page. Even with etcd's largest values, it fits into a response.
-const FIRST_PAGE_KEYS: i64 = 64;
-/// The maximum number of keys in a page.
-const MAX_PAGE_KEYS: i64 = 8192;
-/// Pages grow while their values have fewer bytes than this.
-const PAGE_BYTES: usize = 4 << 20;
+pub(super) const RANGE: &str = "/v3/kv/range";
+
 /// The pause after every member has failed.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// A watch that is idle for this long is reopened: its member may hang or be partitioned.
@@ -38,21 +34,21 @@ const COMPACTED: ImportError = ImportError::Overtaken("etcd has compacted the re
 
 /// etcd's members, and the keys to read from them.
 pub(super) struct Source {
-    endpoints: Vec<Endpoint>,
+    members: Vec<Member>,
     /// The position of the member to try first.
     current: Cell<usize>,
     user: Option<AuthenticateRequest>,
-    /// Has the user's token, once etcd has given one.
-    headers: RefCell<HeaderMap>,
+    /// Set once the user has logged in. They have a token if etcd uses authentication.
+    headers: RefCell<Option<HeaderMap>>,
     key: Bytes,
     range_end: Bytes,
     timeout: Duration,
 }
 
-/// All selected keys at one revision, in their order.
-pub(super) struct KeySnapshot {
-    pub(super) revision: i64,
-    pub(super) items: Vec<KeyValue>,
+struct Member {
+    endpoint: Endpoint,
+    /// Whether it has responded to a request, so that TLS is not the cause of a failure.
+    has_responded: Cell<bool>,
 }
 
 impl Source {
@@ -73,15 +69,17 @@ impl Source {
             return Err(refused(&"write each member as HOST:PORT or as a URL, and a user in --user"));
         }
         let endpoints = import.endpoints.iter().map(|text| Endpoint::parse(text, &connector));
-        let endpoints = endpoints.collect::<Result<_, _>>().map_err(|error| refused(&error))?;
+        let members = endpoints
+            .map(|endpoint| endpoint.map(|endpoint| Member { endpoint, has_responded: Cell::new(false) }));
+        let members = members.collect::<Result<_, _>>().map_err(|error| refused(&error))?;
         // For etcd, one zero byte stands for the first key of all, and for the end of all.
         let zero = Bytes::from_static(&[0]);
-        let (key, range_end) = match Keys::starting_with(import.prefix.as_bytes()) {
-            Keys::Range { from, to: Some(to) } => (from, to),
-            _ => (zero.clone(), zero),
+        let (key, range_end) = match end_of_prefix(import.prefix.as_bytes()) {
+            Some(end) => (import.prefix.clone().into(), end),
+            None => (zero.clone(), zero),
         };
         Ok(Source {
-            endpoints,
+            members,
             current: Cell::new(0),
             user: import.user.clone().map(|(name, password)| AuthenticateRequest { name, password }),
             headers: RefCell::default(),
@@ -94,49 +92,12 @@ impl Source {
     /// Returns etcd's id and revision, from a member that is up to date.
     pub(super) async fn position(&self) -> Result<ResponseHeader, ImportError> {
         let request = RangeRequest { key: self.key.clone(), count_only: true, ..RangeRequest::default() };
-        let found: RangeResponse = self.call("/v3/kv/range", &request).await?;
+        let found: RangeResponse = self.call(RANGE, &request).await?;
         Ok(found.header.unwrap_or_default())
     }
 
-    /// Reads all keys. `report` gets the number of those that were read, and of all.
-    pub(super) async fn state(&self, report: impl Fn(usize, usize)) -> Result<KeySnapshot, ImportError> {
-        let revision = self.position().await?.revision;
-        let mut request = RangeRequest { revision, limit: FIRST_PAGE_KEYS, ..self.range() };
-        let mut items = Vec::new();
-        loop {
-            let page: RangeResponse = match self.call("/v3/kv/range", &request).await {
-                // Pages grow while values are small, so this one may have been too large. Try again with the
-                // initial size.
-                Err(ImportError::Unavailable(_)) if request.limit > FIRST_PAGE_KEYS => {
-                    request.limit = FIRST_PAGE_KEYS;
-                    continue;
-                }
-                page => page?,
-            };
-            let all = items.len() + page.count as usize;
-            let bytes: usize = page.kvs.iter().map(|item| item.value.len()).sum();
-            items.extend(page.kvs);
-            report(items.len(), all);
-            let Some(last) = items.last().filter(|_| page.more) else {
-                return Ok(KeySnapshot { revision, items });
-            };
-            request.key = [&last.key[..], &[0]].concat().into();
-            let limit = if bytes < PAGE_BYTES { request.limit * 2 } else { request.limit / 2 };
-            request.limit = limit.clamp(1, MAX_PAGE_KEYS);
-        }
-    }
-
-    /// Whether the keys have changed since a revision at which there were `keys` of them.
-    pub(super) async fn has_changed(&self, revision: i64, keys: usize) -> Result<bool, ImportError> {
-        let request =
-            RangeRequest { min_mod_revision: revision + 1, keys_only: true, limit: 1, ..self.range() };
-        let found: RangeResponse = self.call("/v3/kv/range", &request).await?;
-        // The filter on revisions finds new and changed keys. etcd's count ignores that filter, so it reveals
-        // deletions.
-        Ok(!found.kvs.is_empty() || found.count as usize != keys)
-    }
-
-    fn range(&self) -> RangeRequest {
+    /// Selects all keys to read.
+    pub(super) fn range(&self) -> RangeRequest {
         RangeRequest { key: self.key.clone(), range_end: self.range_end.clone(), ..RangeRequest::default() }
     }
 
@@ -158,13 +119,15 @@ impl Source {
         let RangeRequest { key, range_end, .. } = self.range();
         let create = WatchCreateRequest { key, range_end, start_revision: after + 1, ..Default::default() };
         let request = WatchRequest { create_request: Some(create), ..WatchRequest::default() };
-        let endpoint = &self.endpoints[self.current.get()];
+        let member = &self.members[self.current.get()];
+        let headers = self.headers.borrow().clone().unwrap_or_default();
         let end = Instant::now() + WATCH_IDLE_TIMEOUT;
-        let request = build_request("/v3/watch", &request, &self.headers.borrow()).to_request(end);
-        let response = endpoint.open(request, end).await.map_err(|lost| transport_error(endpoint, lost))?;
+        let request = build_request("/v3/watch", &request, &headers).to_request(end);
+        let response =
+            member.endpoint.open(request, end).await.map_err(|lost| transport_error(member, lost))?;
         if !response.status().is_success() {
             let refused = TransportError::MaybeSent(format!("a watch gets {}", response.status()));
-            return Err(transport_error(endpoint, refused));
+            return Err(transport_error(member, refused));
         }
         Ok(Watch {
             body: response.into_body(),
@@ -175,15 +138,18 @@ impl Source {
     }
 
     /// Tries the members in turn until one responds or the timeout expires.
-    async fn call<T: Json + Default>(&self, path: &str, request: &dyn Json) -> Result<T, ImportError> {
+    pub(super) async fn call<T: Json + Default>(
+        &self,
+        path: &str,
+        request: &dyn Json,
+    ) -> Result<T, ImportError> {
         let deadline = Instant::now() + self.timeout;
-        let members = self.endpoints.len();
+        let members = self.members.len();
         let mut failures = vec![String::new(); members];
         loop {
             let first = self.current.get();
             for position in (first..members).chain(0..first) {
-                let end = Instant::now() + self.timeout / members as u32;
-                match self.call_as_user(&self.endpoints[position], path, request, end).await {
+                match self.call_as_user(&self.members[position], path, request).await {
                     Err(ImportError::Unavailable(failure)) => failures[position] = failure,
                     result => {
                         self.current.set(position);
@@ -198,32 +164,66 @@ impl Source {
         }
     }
 
-    /// Gets a new token if there is none, or if etcd has forgotten it.
-    async fn call_as_user<T: Json + Default>(
+    /// Tries one member. After a failure, the next request starts with the next one.
+    pub(super) async fn call_once<T: Json + Default>(
         &self,
-        endpoint: &Endpoint,
         path: &str,
         request: &dyn Json,
-        end: Instant,
     ) -> Result<T, ImportError> {
-        let headers = self.headers.borrow().clone();
+        let position = self.current.get();
+        let result = self.call_as_user(&self.members[position], path, request).await;
+        if matches!(result, Err(ImportError::Unavailable(_))) {
+            self.current.set((position + 1) % self.members.len());
+        }
+        result
+    }
+
+    /// Logs in at first, and when etcd has forgotten the token.
+    async fn call_as_user<T: Json + Default>(
+        &self,
+        member: &Member,
+        path: &str,
+        request: &dyn Json,
+    ) -> Result<T, ImportError> {
+        let end = Instant::now() + self.timeout / self.members.len() as u32;
         let Some(user) = &self.user else {
-            return exchange(endpoint, &build_request(path, request, &headers), end).await;
+            return exchange(member, &build_request(path, request, &HeaderMap::new()), end).await;
         };
-        if !headers.is_empty() {
-            match exchange(endpoint, &build_request(path, request, &headers), end).await {
+        let headers = self.headers.borrow().clone();
+        if let Some(headers) = headers {
+            match exchange(member, &build_request(path, request, &headers), end).await {
                 Err(ImportError::Refused(reason)) if is_about_token(&reason) => {}
                 result => return result,
             }
         }
-        let mut headers = HeaderMap::new();
-        let given: AuthenticateResponse =
-            exchange(endpoint, &build_request("/v3/auth/authenticate", user, &headers), end).await?;
-        let token = HeaderValue::from_str(&given.token).map_err(|error| protocol_error(endpoint, &error))?;
-        headers.insert(AUTHORIZATION, token);
-        self.headers.replace(headers.clone());
-        exchange(endpoint, &build_request(path, request, &headers), end).await
+        let headers = log_in(member, user, end).await?;
+        self.headers.replace(Some(headers.clone()));
+        exchange(member, &build_request(path, request, &headers), end).await
     }
+}
+
+/// Returns the first key after all that have a prefix, if there is one.
+pub(super) fn end_of_prefix(prefix: &[u8]) -> Option<Bytes> {
+    match Keys::starting_with(prefix) {
+        Keys::Range { to, .. } => to,
+        Keys::One(_) => None,
+    }
+}
+
+/// Returns the headers for the user's requests. As etcdctl does, it continues if etcd has no authentication.
+async fn log_in(member: &Member, user: &AuthenticateRequest, end: Instant) -> Result<HeaderMap, ImportError> {
+    let mut headers = HeaderMap::new();
+    let given: AuthenticateResponse =
+        match exchange(member, &build_request("/v3/auth/authenticate", user, &headers), end).await {
+            Err(ImportError::Refused(reason)) if reason.ends_with(&*Error::AUTH_NOT_ENABLED.text) => {
+                return Ok(headers);
+            }
+            given => given?,
+        };
+    let token =
+        HeaderValue::from_str(&given.token).map_err(|error| protocol_error(&member.endpoint, &error))?;
+    headers.insert(AUTHORIZATION, token);
+    Ok(headers)
 }
 
 fn build_request<'a>(path: &str, request: &dyn Json, headers: &'a HeaderMap) -> ApiRequest<'a> {
@@ -232,11 +232,13 @@ fn build_request<'a>(path: &str, request: &dyn Json, headers: &'a HeaderMap) -> 
 }
 
 async fn exchange<T: Json + Default>(
-    endpoint: &Endpoint,
+    member: &Member,
     request: &ApiRequest<'_>,
     end: Instant,
 ) -> Result<T, ImportError> {
-    let response = endpoint.exchange(request, end).await.map_err(|lost| transport_error(endpoint, lost))?;
+    let endpoint = &member.endpoint;
+    let response = endpoint.exchange(request, end).await.map_err(|lost| transport_error(member, lost))?;
+    member.has_responded.set(true);
     if response.status == 200 {
         return json::from_slice(&response.body).map_err(|error| protocol_error(endpoint, &error));
     }
@@ -264,12 +266,16 @@ async fn exchange<T: Json + Default>(
 }
 
 fn is_about_token(reason: &str) -> bool {
-    reason.contains("invalid auth token") || reason.contains("revision of auth store is old")
+    ["invalid auth token", "revision of auth store is old", "user name is empty"]
+        .iter()
+        .any(|text| reason.contains(text))
 }
 
-fn transport_error(endpoint: &Endpoint, lost: TransportError) -> ImportError {
+fn transport_error(member: &Member, lost: TransportError) -> ImportError {
+    let Member { endpoint, has_responded } = member;
     // An etcd with TLS closes the connection without a response.
-    let may_need_tls = !endpoint.has_tls() && !matches!(lost, TransportError::NotSent(_));
+    let may_need_tls =
+        !endpoint.has_tls() && !has_responded.get() && !matches!(lost, TransportError::NotSent(_));
     let advice = if may_need_tls { ". If it speaks TLS, use https:// and --cacert" } else { "" };
     ImportError::Unavailable(format!("etcd at {}: {lost}{advice}", endpoint.address))
 }

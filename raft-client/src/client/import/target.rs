@@ -103,16 +103,18 @@ impl Target<'_> {
         Ok(())
     }
 
-    /// Raises the cluster's revision. Returns false if the cluster's version or the token does not allow it.
-    pub(super) async fn bump_revision(
-        &self,
-        revision: u64,
-        mark_compacted: bool,
-    ) -> Result<bool, ImportError> {
+    /// Raises the cluster's revision.
+    pub(super) async fn bump_revision(&self, revision: u64, mark_compacted: bool) -> Result<(), ImportError> {
         let body = json!({"revision": revision, "mark_compacted": mark_compacted});
         match self.post("/api/bump_revision", &body).await {
-            Err(ClientError::Problem { status: 403 | 404 | 409, .. }) => Ok(false),
-            result => Ok(result.map(|()| true)?),
+            Err(ClientError::Problem { status: 403 | 404 | 409, detail, .. }) => {
+                Err(ImportError::Refused(format!(
+                    "nothing was copied, because the cluster's revision cannot be raised above etcd's \
+                     ({detail}). That needs the role admin and cluster version 6. If no client has stored a \
+                     revision, give --no-revision-bump"
+                )))
+            }
+            result => Ok(result?),
         }
     }
 
