@@ -283,6 +283,30 @@ def test_an_oversized_record_is_refused_before_it_is_read(client_cli: Cli) -> No
     assert client_cli.ok("keys") == ""
 
 
+@pytest.mark.parametrize(
+    ("arguments", "unit", "cause"),
+    [
+        (["txn", "-"], b"\0", "stdin has more than"),
+        ([], b"\0", "line 1 has more than"),
+        (["import", "-"], b"\0", "not JSON"),
+        (["import", "-"], "y\n".encode("utf-16-le"), "not JSON"),
+        (["import", "-"], b"\n", "without a record"),
+        (["import", "-"], b'{"key":"a","value":1}\n', "the same key"),
+    ],
+)
+@pytest.mark.full
+def test_endless_input_is_refused(client_cli: Cli, arguments: list[str], unit: bytes, cause: str) -> None:
+    command = [*client_cli.command, *arguments]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stderr=subprocess.PIPE, bufsize=0) as process:
+        assert process.stdin is not None
+        written = 0
+        with suppress(BrokenPipeError):
+            while written < 100 << 20:
+                written += process.stdin.write(unit * (1 << 16))
+        assert cause in process.communicate(timeout=TIMEOUT)[1].decode()
+    assert (process.returncode, written < 70 << 20) == (2, True)
+
+
 @pytest.mark.full
 def test_current_values_that_exceed_one_response_are_compared(client_cli: Cli) -> None:
     for n in range(10):

@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 
 use raft_node::core::describe::is_command;
+use raft_node::text::{has_command, has_whitespace};
 use raft_node::value::string_to_json;
 
 /// Returns a key for a line of its own. It is a JSON string if the line could be misread otherwise.
@@ -12,16 +13,16 @@ pub(super) fn line(key: &str) -> Cow<'_, str> {
 
 /// Returns a key or a prefix that other words follow. It is a JSON string if it could be misread otherwise.
 pub(super) fn word(key: &str) -> Cow<'_, str> {
-    quoted_if(key, key.contains(char::is_whitespace))
+    quoted_if(key, has_whitespace(key))
 }
 
 /// Whether a value can end a line without quotes.
 pub(super) fn is_plain_value(text: &str) -> bool {
-    !text.is_empty() && text.trim() == text && !text.starts_with('"') && !text.contains(is_command)
+    !text.is_empty() && text.trim() == text && !text.starts_with('"') && !has_command(text)
 }
 
 fn quoted_if(key: &str, is_unclear: bool) -> Cow<'_, str> {
-    if is_unclear || key.is_empty() || key.starts_with(['"', '{']) || key.contains(is_command) {
+    if is_unclear || key.is_empty() || key.starts_with(['"', '{']) || has_command(key) {
         return Cow::Owned(json(&string_to_json(key)));
     }
     Cow::Borrowed(key)
@@ -29,6 +30,9 @@ fn quoted_if(key: &str, is_unclear: bool) -> Cow<'_, str> {
 
 /// Returns JSON on one line. It has the same meaning.
 pub(super) fn json(text: &str) -> String {
+    if !has_command(text) {
+        return text.to_owned();
+    }
     // Within strings, JSON has no plain line breaks and tabs.
     cell(&text.replace(['\n', '\r', '\t'], " "))
 }

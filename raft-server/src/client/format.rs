@@ -12,7 +12,7 @@ use raft_node::core::types::Level;
 use raft_node::kv::{KeyValue, WrittenKey};
 use raft_node::machine::Bytes;
 use raft_node::rows::{push_key, push_row, push_written};
-use raft_node::value::{BytesAs, to_json};
+use raft_node::value::{BytesAs, string_from_json, to_json};
 use serde_json::json;
 use serde_json::value::RawValue;
 
@@ -176,7 +176,7 @@ pub(super) fn plain_text(value: &Value) -> Vec<u8> {
 pub(super) fn raw(value: &Value) -> Vec<u8> {
     match value {
         Value::Bytes(data) => data.to_vec(),
-        Value::Json(text) => serde_json::from_slice(text).map_or_else(|_| text.to_vec(), String::into_bytes),
+        Value::Json(text) => string_from_json(text).map_or_else(|| text.to_vec(), String::into_bytes),
     }
 }
 

@@ -28,6 +28,7 @@ mod shell;
 mod status;
 mod stdio;
 mod tokens;
+mod utf8_input;
 mod value_type;
 mod watch;
 

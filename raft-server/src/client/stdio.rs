@@ -11,8 +11,9 @@ use super::args::OutputFormat;
 use super::{escape, format};
 use crate::failure::{Failure, one_line, print_notice};
 
-/// How much of a file is read at once. It is even, so that no UTF-16 code unit is split.
-const CHUNK_BYTES: u64 = 1 << 20;
+/// The limit of a transaction's text, and of a piped command. The largest request fits in UTF-16, or with
+/// every character quoted.
+pub(super) const MAX_INPUT_BYTES: usize = 8 * MAX_VALUE_BYTES;
 
 /// The kind of stdout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,28 +36,32 @@ pub(super) fn read_stdin() -> Result<Vec<u8>, Failure> {
     Ok(data)
 }
 
-/// Reads a text file in UTF-8 or UTF-16; `-` is stdin.
-pub(super) fn read_document(file: &Path) -> Result<String, Failure> {
-    read_document_checked(file, |_| Ok(()))
+/// Opens a file; `-` is stdin. Also returns its name for messages.
+pub(super) fn open(file: &Path) -> Result<(String, Box<dyn Read + Send>), Failure> {
+    if file == Path::new("-") {
+        return Ok(("stdin".to_owned(), Box::new(std::io::stdin())));
+    }
+    let name = file.to_string_lossy().into_owned();
+    let opened = File::open(file).map_err(|error| unreadable(&name, &error))?;
+    Ok((name, Box::new(opened)))
 }
 
-/// As [`read_document`], but stops at the first chunk that `check` rejects.
-pub(super) fn read_document_checked(
-    file: &Path,
-    mut check: impl FnMut(&[u8]) -> Result<(), String>,
-) -> Result<String, Failure> {
-    let is_stdin = file == Path::new("-");
-    let name = if is_stdin { "stdin".into() } else { file.to_string_lossy() };
-    let unreadable = |error| Failure::usage(format!("cannot read {name}: {error}"));
-    let mut source: Box<dyn Read> =
-        if is_stdin { Box::new(std::io::stdin()) } else { Box::new(File::open(file).map_err(unreadable)?) };
+pub(super) fn unreadable(name: &str, error: &std::io::Error) -> Failure {
+    Failure::usage(format!("cannot read {name}: {error}"))
+}
+
+/// Reads a request from a text file in UTF-8 or UTF-16; `-` is stdin.
+pub(super) fn read_document(file: &Path) -> Result<String, Failure> {
+    let (name, source) = open(file)?;
     let mut data = Vec::new();
-    loop {
-        let length = source.by_ref().take(CHUNK_BYTES).read_to_end(&mut data).map_err(unreadable)?;
-        check(&data[data.len() - length..]).map_err(Failure::usage)?;
-        if (length as u64) < CHUNK_BYTES {
-            break;
-        }
+    source
+        .take(MAX_INPUT_BYTES as u64 + 1)
+        .read_to_end(&mut data)
+        .map_err(|error| unreadable(&name, &error))?;
+    if data.len() > MAX_INPUT_BYTES {
+        return Err(Failure::usage(format!(
+            "{name} has more than {MAX_INPUT_BYTES} bytes: no node accepts that"
+        )));
     }
     let text = raft_node::text::decode(&data).map_err(|error| Failure::usage(format!("{name} {error}")))?;
     Ok(text.into_owned())

@@ -2,12 +2,12 @@
 //! stands for the key's current value, bytes stay bytes, and other text is a string, as scripts expect.
 
 use std::borrow::Cow;
-use std::collections::HashMap;
 use std::ffi::OsString;
 use std::fmt;
 
 use raft_node::store::Value;
 use raft_node::text;
+pub(super) use raft_node::value::resembles_bytes;
 use raft_node::value::string_to_json;
 use serde_json::value::RawValue;
 
@@ -42,14 +42,6 @@ impl fmt::Display for ValueType {
             ValueType::Bytes => "bytes",
         })
     }
-}
-
-/// Whether a value is JSON that differs from encoded bytes only by its invalid Base64. In a file, it could be
-/// a corrupt binary value, so an export marks it with `"type":"json"`.
-pub(super) fn resembles_bytes(value: &Value) -> bool {
-    let Value::Json(json) = value else { return false };
-    let has_only_that_field = |fields: HashMap<&str, String>| fields.into_keys().eq(["$base64"]);
-    json.contains(&b'$') && serde_json::from_slice(json).is_ok_and(has_only_that_field)
 }
 
 /// A value whose type is not known yet.

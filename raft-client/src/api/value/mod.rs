@@ -5,6 +5,7 @@
 mod validation;
 
 use std::borrow::Cow;
+use std::collections::HashMap;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -101,6 +102,16 @@ fn bytes_in(text: &[u8]) -> Option<Bytes> {
     STANDARD.decode(data.as_bytes()).ok().map(Bytes::from)
 }
 
+/// Whether a value is JSON that differs from encoded bytes only by its invalid Base64. In a file, it could be
+/// a corrupt binary value, so an export marks it with `"type":"json"`.
+#[doc(hidden)]
+#[must_use]
+pub fn resembles_bytes(value: &Value) -> bool {
+    let Value::Json(json) = value else { return false };
+    let has_only_that_field = |fields: HashMap<&str, String>| fields.into_keys().eq(["$base64"]);
+    json.contains(&b'$') && serde_json::from_slice(json).is_ok_and(has_only_that_field)
+}
+
 /// Checks a value that a Rust program created. Invalid JSON would make every listing that contains it
 /// invalid.
 ///
@@ -150,6 +161,14 @@ pub fn push_json(out: &mut Vec<u8>, value: &Value, bytes_as: BytesAs) {
 #[must_use]
 pub fn string_to_json(text: &str) -> String {
     serde_json::to_string(text).expect("encoding a string into memory")
+}
+
+/// Returns the text of a JSON string, or `None` for other JSON.
+#[doc(hidden)]
+#[must_use]
+pub fn string_from_json(json: &[u8]) -> Option<String> {
+    json.trim_ascii_start().strip_prefix(b"\"")?;
+    serde_json::from_slice(json).ok()
 }
 
 /// Appends a JSON string.

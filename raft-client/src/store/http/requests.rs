@@ -1,108 +1,185 @@
 //! Encodes transactions and ranges for the HTTP API.
 
-use std::collections::BTreeMap;
-
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use raft_core::kv::{
     Attach, Comparison, Condition, Keys, ListingContent, Operand, Operation, Set, Transaction, Value,
 };
 use serde::Serialize;
-use serde_json::value::{RawValue, to_raw_value};
+use serde_json::value::RawValue;
 
-use crate::api::value::{BytesAs, InvalidJson, to_json};
+use crate::api::rows::push_key;
+use crate::api::value::{BytesAs, InvalidJson, push_json};
 use crate::client::{encoded, selection};
 use crate::failure::Failure;
 use crate::store::backend::PageRequest;
 
-/// A JSON object. Unlike `serde_json::Value`, it keeps the exact text of stored values.
-#[derive(Default, Serialize)]
-struct Object(BTreeMap<&'static str, Box<RawValue>>);
+/// Writes JSON directly, because a transaction may have many thousands of operations. Stored values keep
+/// their exact text.
+struct Body(Vec<u8>);
 
-impl Object {
-    fn selecting(keys: &Keys) -> Result<Object, Failure> {
-        Ok(selection(keys)?
-            .into_iter()
-            .fold(Object::default(), |object, (name, text)| object.with(name, text)))
+impl Body {
+    /// Writes a comma, unless an object or array has just begun.
+    fn separate(&mut self) {
+        if !matches!(self.0.last(), Some(b'{' | b'[')) {
+            self.0.push(b',');
+        }
     }
 
-    fn with(mut self, name: &'static str, value: impl Serialize) -> Object {
-        self.0.insert(name, to_raw_value(&value).expect("writing into memory"));
-        self
+    /// Begins a field. Its name needs no escapes.
+    fn name(&mut self, name: &str) {
+        self.separate();
+        self.0.push(b'"');
+        self.0.extend_from_slice(name.as_bytes());
+        self.0.extend_from_slice(b"\":");
     }
-}
 
-fn raw(value: &Value) -> Result<Box<RawValue>, InvalidJson> {
-    RawValue::from_string(to_json(value, BytesAs::Base64)).map_err(|e| InvalidJson::NotJson(e.to_string()))
+    fn field(&mut self, name: &str, value: impl Serialize) {
+        self.name(name);
+        serde_json::to_writer(&mut self.0, &value).expect("writing into memory");
+    }
+
+    fn value(&mut self, name: &str, value: &Value) -> Result<(), InvalidJson> {
+        if let Value::Json(text) = value {
+            serde_json::from_slice::<&RawValue>(text)
+                .map_err(|error| InvalidJson::NotJson(error.to_string()))?;
+        }
+        self.name(name);
+        push_json(&mut self.0, value, BytesAs::Base64);
+        Ok(())
+    }
+
+    /// Begins a field that is an object.
+    fn open(&mut self, name: &str) {
+        self.name(name);
+        self.0.push(b'{');
+    }
+
+    fn close(&mut self) {
+        self.0.push(b'}');
+    }
+
+    /// Writes a field that is an array of objects. `write` writes the fields of one.
+    fn list<T>(
+        &mut self,
+        name: &str,
+        items: &[T],
+        write: impl Fn(&mut Body, &T) -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
+        self.name(name);
+        self.0.push(b'[');
+        for item in items {
+            self.separate();
+            self.0.push(b'{');
+            write(self, item)?;
+            self.close();
+        }
+        self.0.push(b']');
+        Ok(())
+    }
+
+    fn key(&mut self, key: &[u8]) {
+        self.separate();
+        push_key(&mut self.0, key);
+    }
+
+    fn keys(&mut self, keys: &Keys) -> Result<(), Failure> {
+        match keys {
+            Keys::One(key) => self.key(key),
+            Keys::Range { .. } => {
+                selection(keys)?.into_iter().for_each(|(name, text)| self.field(name, text))
+            }
+        }
+        Ok(())
+    }
+
+    fn block(&mut self, transaction: &Transaction, position: u32) -> Result<(), Failure> {
+        let block = &transaction.blocks[position as usize];
+        self.list("if", &block.conditions, Body::condition)?;
+        self.list("then", &block.then, |body, operation| body.operation(transaction, operation))?;
+        self.list("else", &block.otherwise, |body, operation| body.operation(transaction, operation))
+    }
+
+    fn condition(&mut self, Condition { keys, is, operand }: &Condition) -> Result<(), Failure> {
+        let is = match is {
+            Comparison::Equal => "equal",
+            Comparison::Not => "not",
+            Comparison::Less => "less",
+            Comparison::Greater => "greater",
+        };
+        self.keys(keys)?;
+        let (property, number) = match operand {
+            Operand::Revision(number) => ("revision", number),
+            Operand::Created(number) => ("created", number),
+            Operand::Version(number) => ("version", number),
+            Operand::Lease(number) => ("lease", number),
+            Operand::Value(value) => {
+                self.open("value");
+                self.value(is, value)?;
+                self.close();
+                return Ok(());
+            }
+        };
+        self.open(property);
+        self.field(is, number);
+        self.close();
+        Ok(())
+    }
+
+    fn operation(&mut self, transaction: &Transaction, operation: &Operation) -> Result<(), Failure> {
+        match operation {
+            Operation::Set(Set { key, value: None, lease, .. }) => {
+                self.open("set_ttl");
+                self.key(key);
+                self.field("ttl_ms", if let Attach::New { ttl_ms } = lease { Some(ttl_ms) } else { None });
+            }
+            Operation::Set(Set { key, value: Some(value), lease, previous }) => {
+                self.open("set");
+                self.key(key);
+                self.value("value", value)?;
+                if *previous {
+                    self.field("previous", true);
+                }
+                match lease {
+                    Attach::Lease(lease) => self.field("lease", lease),
+                    Attach::New { ttl_ms } => self.field("ttl_ms", ttl_ms),
+                    Attach::Nothing | Attach::Same => {}
+                }
+            }
+            Operation::Delete { keys, previous } => {
+                self.open("delete");
+                self.keys(keys)?;
+                self.field("previous", previous);
+            }
+            Operation::Get(listing) => {
+                self.open("get");
+                self.keys(&listing.keys)?;
+                self.field("order", order(listing.descending));
+                self.field("limit", listing.limit);
+                self.field("values", listing.show != ListingContent::Keys);
+                self.field("count", listing.show == ListingContent::Count);
+            }
+            Operation::Increment { key, by } => {
+                self.open("increment");
+                self.key(key);
+                self.field("by", by);
+            }
+            Operation::Transact(nested) => {
+                self.open("txn");
+                self.block(transaction, *nested)?;
+            }
+        }
+        self.close();
+        Ok(())
+    }
 }
 
 /// The body of `POST /api/txn`.
 pub(super) fn transaction(transaction: &Transaction) -> Result<String, Failure> {
-    Ok(serde_json::to_string(&block(transaction, 0)?).expect("writing into memory"))
-}
-
-fn block(transaction: &Transaction, position: u32) -> Result<Object, Failure> {
-    let block = &transaction.blocks[position as usize];
-    let operations = |list: &[Operation]| {
-        list.iter().map(|one| operation(transaction, one)).collect::<Result<Vec<_>, _>>()
-    };
-    Ok(Object::default()
-        .with("if", block.conditions.iter().map(condition).collect::<Result<Vec<_>, _>>()?)
-        .with("then", operations(&block.then)?)
-        .with("else", operations(&block.otherwise)?))
-}
-
-fn condition(Condition { keys, is, operand }: &Condition) -> Result<Object, Failure> {
-    let is = match is {
-        Comparison::Equal => "equal",
-        Comparison::Not => "not",
-        Comparison::Less => "less",
-        Comparison::Greater => "greater",
-    };
-    let test = Object::default();
-    let (property, test) = match operand {
-        Operand::Revision(number) => ("revision", test.with(is, number)),
-        Operand::Created(number) => ("created", test.with(is, number)),
-        Operand::Version(number) => ("version", test.with(is, number)),
-        Operand::Lease(number) => ("lease", test.with(is, number)),
-        Operand::Value(value) => ("value", test.with(is, raw(value)?)),
-    };
-    Ok(Object::selecting(keys)?.with(property, test))
-}
-
-fn operation(transaction: &Transaction, operation: &Operation) -> Result<Object, Failure> {
-    let (name, fields) = match operation {
-        Operation::Set(Set { key, value: None, lease, .. }) => {
-            let ttl_ms = if let Attach::New { ttl_ms } = lease { Some(ttl_ms) } else { None };
-            ("set_ttl", Object::selecting(&Keys::One(key.clone()))?.with("ttl_ms", ttl_ms))
-        }
-        Operation::Set(set) => {
-            let fields = Object::selecting(&Keys::One(set.key.clone()))?
-                .with("value", set.value.as_ref().map(raw).transpose()?)
-                .with("previous", set.previous);
-            match set.lease {
-                Attach::Lease(lease) => ("set", fields.with("lease", lease)),
-                Attach::New { ttl_ms } => ("set", fields.with("ttl_ms", ttl_ms)),
-                Attach::Nothing | Attach::Same => ("set", fields),
-            }
-        }
-        Operation::Delete { keys, previous } => {
-            ("delete", Object::selecting(keys)?.with("previous", previous))
-        }
-        Operation::Get(listing) => {
-            let fields = Object::selecting(&listing.keys)?
-                .with("order", order(listing.descending))
-                .with("limit", listing.limit)
-                .with("values", listing.show != ListingContent::Keys)
-                .with("count", listing.show == ListingContent::Count);
-            ("get", fields)
-        }
-        Operation::Increment { key, by } => {
-            ("increment", Object::selecting(&Keys::One(key.clone()))?.with("by", by))
-        }
-        Operation::Transact(nested) => ("txn", block(transaction, *nested)?),
-    };
-    Ok(Object::default().with(name, fields))
+    let mut body = Body(b"{".to_vec());
+    body.block(transaction, 0)?;
+    body.close();
+    Ok(String::from_utf8(body.0).expect("each part is UTF-8"))
 }
 
 fn order(descending: bool) -> &'static str {

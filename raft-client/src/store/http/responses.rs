@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 
 use bytes::Bytes;
-use raft_core::kv::{Operation, Page, Transaction, TransactionResult};
+use raft_core::kv::{Operation, Page, Set, Transaction, TransactionResult};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
@@ -78,6 +78,11 @@ fn add_results(
     let operations = if response.get("succeeded")? { &block.then } else { &block.otherwise };
     for (operation, json) in operations.iter().zip(response.get::<Vec<&RawValue>>("results")?) {
         let json = json.get().as_bytes();
+        // Large transactions consist of these, and need no lookup of fields.
+        if let Operation::Set(Set { previous: false, .. }) = operation {
+            results.push(OperationResult::Set { written: parse(json)?, previous: None });
+            continue;
+        }
         let fields = Object { body: response.body, fields: parse(json)? };
         results.push(result(&fields, operation, json)?);
         if let Operation::Transact(nested) = operation {

@@ -3,9 +3,9 @@
 use std::collections::VecDeque;
 
 use raft_node::Failure;
+use raft_node::store::export_format::{Record, key_range};
 use raft_node::store::{KeyValue, LeaseId, Op, OperationResult, Range, Store, Txn, Value};
 
-use super::records::Record;
 use super::{BATCH_BYTES, OPERATION_BYTES};
 use crate::client::value_type::ValueType;
 
@@ -40,6 +40,19 @@ fn is_same(stored: &Value, given: &Value) -> bool {
     }
 }
 
+/// Whether the store has no key from the first of the records to the last, so that none needs to be read.
+async fn is_range_empty(store: &Store, records: &[Record]) -> Result<bool, Failure> {
+    let Some(keys) = key_range(records) else { return Ok(true) };
+    match store.txn(Txn::new().then(Op::get(Range::new(keys).keys_only().limit(1)))).await {
+        Ok(response) => {
+            Ok(matches!(&response.results[..], [OperationResult::Got(page)] if page.items.is_empty()))
+        }
+        // The token may not cover the range, or its bounds may not be text.
+        Err(failure) if !failure.code.is_transient() => Ok(false),
+        Err(failure) => Err(failure),
+    }
+}
+
 /// Returns the key of each record, or `None` if it is not set. Without `with_values`, only its lease is known.
 pub(super) async fn read(
     store: &Store,
@@ -47,6 +60,9 @@ pub(super) async fn read(
     with_values: bool,
 ) -> Result<Vec<Option<CurrentKey>>, Failure> {
     let mut current = vec![None; records.len()];
+    if is_range_empty(store, records).await? {
+        return Ok(current);
+    }
     let mut pending: VecDeque<usize> = (0..records.len()).collect();
     let mut max_bytes = BATCH_BYTES;
     while !pending.is_empty() {

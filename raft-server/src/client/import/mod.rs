@@ -1,25 +1,25 @@
 //! `client import`: sets the keys in a file, after the cluster has validated all of them.
 
 mod current;
-mod records;
-mod size_check;
 mod summary;
 mod writer;
 
+use std::io::{Cursor, Read as _};
 use std::path::Path;
 
 use raft_node::client::Client;
+use raft_node::config::MAX_VALUE_BYTES;
 use raft_node::core::kv::KEY_OVERHEAD;
-use raft_node::core::snapshot::{Reader, SnapshotError};
+use raft_node::core::snapshot::{MAX_HEADER_BYTES, Reader, SnapshotError};
 use raft_node::machine::Bytes;
+use raft_node::store::export_format::{self, Record, size};
 use raft_node::store::{Consistency, Store, Txn};
 
 use super::args::{ImportArgs, OutputFormat};
-use super::stdio::{print, read_document_checked};
+use super::stdio::{open, print, unreadable};
+use super::utf8_input;
 use crate::failure::Failure;
 use crate::progress::Progress;
-use records::Record;
-use size_check::SizeCheck;
 use summary::Summary;
 
 /// The size of a transaction. A node with the default limits accepts it, also in Base64.
@@ -44,16 +44,18 @@ pub(super) async fn run(client: &Client, args: &ImportArgs, output: OutputFormat
 }
 
 fn read_records(file: &Path) -> Result<Vec<Record>, Failure> {
-    let mut sizes = SizeCheck::default();
-    let mut is_first = true;
-    let text = read_document_checked(file, |chunk| {
-        if is_first && is_backup(chunk) {
-            return Err("this is a backup: to read its keys, use client export --from-backup FILE".to_owned());
-        }
-        is_first = false;
-        sizes.check(chunk)
-    })?;
-    records::parse(&text).map_err(Failure::usage)
+    let (name, mut source) = open(file)?;
+    let mut start = Vec::new();
+    let read = source.by_ref().take(MAX_HEADER_BYTES as u64).read_to_end(&mut start);
+    read.map_err(|error| unreadable(&name, &error))?;
+    if is_backup(&start) {
+        return Err(Failure::usage(
+            "this is a backup: to read its keys, use client export --from-backup FILE",
+        ));
+    }
+    let mut text =
+        utf8_input::open(Cursor::new(start).chain(source)).map_err(|error| unreadable(&name, &error))?;
+    export_format::read(&mut text, MAX_VALUE_BYTES).map_err(Failure::usage)
 }
 
 fn is_backup(start: &[u8]) -> bool {
@@ -93,10 +95,6 @@ async fn write_all<'a>(
         progress.show(format_args!("{verb} {done} of {total} keys"));
     }
     Ok(())
-}
-
-fn size(records: &[Record], overhead: usize) -> usize {
-    records.iter().map(|record| record.key.len() + record.value.len() + overhead).sum()
 }
 
 /// Splits the records into batches that the cluster accepts, or finds the first record that it rejects.

@@ -1,8 +1,8 @@
 //! Reports what an import has done to existing keys.
 
+use raft_node::store::export_format::Record;
 use serde_json::json;
 
-use super::records::Record;
 use crate::client::args::{ImportArgs, OutputFormat};
 use crate::client::format::{either, key_count};
 use crate::client::stdio::warn;

@@ -1,11 +1,11 @@
 //! Writes the records that differ from the store, and keeps the leases that they name.
 
 use raft_node::lock::queue::lock_name;
+use raft_node::store::export_format::Record;
 use raft_node::store::{Compare, Comparison, LeaseId, Op, Store, Txn};
 use raft_node::{Failure, FailureCode};
 
 use super::current::{self, CurrentKey};
-use super::records::Record;
 use super::summary::{Effect, Summary};
 use crate::client::value_type::ValueType;
 

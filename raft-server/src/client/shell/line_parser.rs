@@ -1,7 +1,9 @@
 //! Parses a line of the shell. It has the same commands as `raft-server client`, and the usual quotes.
 
+use std::cell::RefCell;
+
 use clap::error::ErrorKind;
-use clap::{CommandFactory, Parser, Subcommand};
+use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use super::commands;
 use crate::arg_parsers::summarize_clap_error;
@@ -22,6 +24,11 @@ Quote words as in other shells. A JSON object or array needs no quotes, and
 Tab completes commands, options and keys. Ctrl-C cancels the line or the running
 command; Ctrl-D or exit quits. A line that begins with a space is not kept in the
 history.";
+
+thread_local! {
+    /// Building it takes longer than executing a command.
+    static PARSER: RefCell<clap::Command> = RefCell::new(ShellLine::command());
+}
 
 #[derive(Debug, Parser)]
 #[command(
@@ -77,7 +84,8 @@ pub(super) fn parse(text: &str) -> Result<ParsedLine, Failure> {
     if words.is_empty() {
         return Ok(ParsedLine::Nothing);
     }
-    match ShellLine::try_parse_from(&words) {
+    let matches = PARSER.with_borrow_mut(|parser| parser.try_get_matches_from_mut(&words));
+    match matches.and_then(|mut matches| ShellLine::from_arg_matches_mut(&mut matches)) {
         Ok(line) => check(line, &words).map(ParsedLine::Line),
         Err(error) if matches!(error.kind(), ErrorKind::DisplayHelp) => {
             Ok(ParsedLine::Help(error.to_string()))
@@ -190,6 +198,17 @@ mod tests {
         let both = line.options.or(base);
         assert_eq!((both.timeout().as_millis(), both.output()), (7, crate::client::args::OutputFormat::Json));
         assert!(matches!(parse("--timeout 7 get k"), Ok(ParsedLine::Line(_))));
+    }
+
+    #[test]
+    fn a_line_does_not_depend_on_earlier_ones() {
+        let lines =
+            ["help", "set --help", "set k v --timeout 7", "set k", "lease", "help lease grant", "get k"];
+        let alone =
+            lines.map(|text| std::thread::spawn(move || format!("{:?}", parse(text))).join().unwrap());
+        for _ in 0..2 {
+            assert_eq!(lines.map(|text| format!("{:?}", parse(text))), alone);
+        }
     }
 
     #[test]

@@ -1,37 +1,37 @@
-//! Parses and validates the file that `client import` reads.
+//! One record of an export, and the checks of its fields.
 
-use std::collections::HashMap;
 use std::fmt;
 use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use raft_node::config::MAX_VALUE_BYTES;
-use raft_node::kv::{Key, MAX_TTL};
-use raft_node::store::{LeaseId, Op, Value};
-use raft_node::value::from_json;
+use raft_core::kv::{Key, MAX_TTL};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
-use crate::client::value_type::resembles_bytes;
+use crate::api::value::{from_json, resembles_bytes};
+use crate::store::{LeaseId, Op, Value};
 
 const EXAMPLE: &str = r#"{"key":"a","value":1}"#;
 
 /// A key to set. It displays as its position and key.
 #[derive(Debug)]
-pub(super) struct Record {
+pub struct Record {
     /// Counted from 1.
-    number: usize,
-    pub(super) key: Vec<u8>,
-    pub(super) value: Value,
-    pub(super) ttl: Option<Duration>,
+    pub(super) number: usize,
+    /// The key.
+    pub key: Vec<u8>,
+    /// The value.
+    pub value: Value,
+    /// The TTL that remained when the key was exported.
+    pub ttl: Option<Duration>,
     /// The lease that the key had when it was exported.
-    pub(super) lease: Option<LeaseId>,
+    pub lease: Option<LeaseId>,
 }
 
 impl Record {
     /// Sets the key, with a new lease if it has a TTL.
-    pub(super) fn operation(&self) -> Op {
+    pub fn operation(&self) -> Op {
         match self.ttl {
             Some(ttl) => Op::set_with_ttl(&self.key, self.value.clone(), ttl),
             None => Op::set(&self.key, self.value.clone()),
@@ -61,51 +61,15 @@ struct Fields<'a> {
     flags: Option<u64>,
 }
 
-/// Parses any sequence of records and arrays of records.
-///
-/// # Errors
-/// What is wrong, and where.
-pub(super) fn parse(text: &str) -> Result<Vec<Record>, String> {
-    if text.trim().is_empty() {
-        return Err("the file is empty".to_owned());
-    }
-    let not_json = |error: serde_json::Error| format!("the file is not JSON: {error}");
-    let mut records = Vec::new();
-    for document in serde_json::Deserializer::from_str(text).into_iter::<&RawValue>() {
-        let document = document.map_err(not_json)?;
-        let is_array = document.get().starts_with('[');
-        let items =
-            if is_array { serde_json::from_str(document.get()).map_err(not_json)? } else { vec![document] };
-        for json in items.into_iter().map(RawValue::get) {
-            let number = records.len() + 1;
-            records.push(record(number, json).map_err(|reason| {
-                let before = &text[..json.as_ptr().addr() - text.as_ptr().addr()];
-                let fields: serde_json::Value = serde_json::from_str(json).unwrap_or_default();
-                let key =
-                    fields.get("key").map_or(String::new(), |key| format!(" (key {:.100})", key.to_string()));
-                format!("record {number}{key} in line {}: {reason}", before.split('\n').count())
-            })?);
-        }
-    }
-    let mut numbers = HashMap::new();
-    for record in &records {
-        if let Some(first) = numbers.insert(&record.key, record.number) {
-            return Err(format!("{record} has the same key as record {first}"));
-        }
-    }
-    Ok(records)
-}
-
-fn record(number: usize, json: &str) -> Result<Record, String> {
-    if !json.starts_with('{') {
+/// Parses the record with which a text begins. Also returns the length of its JSON.
+pub(super) fn parse(number: usize, text: &str, max_value_bytes: usize) -> Result<(Record, usize), String> {
+    let mut stream = serde_json::Deserializer::from_str(text).into_iter();
+    let Some(fields) = stream.next().filter(|_| text.starts_with('{')) else {
         return Err(format!("expected an object such as {EXAMPLE}"));
-    }
-    let Fields { key, key_base64, value, value_type, ttl_ms, lease, flags } = serde_json::from_str(json)
-        .map_err(|error| {
-            // The position is relative to the record.
-            let position = format!(" at line {} column {}", error.line(), error.column());
-            format!("{}; each key needs a record such as {EXAMPLE}", error.to_string().replace(&position, ""))
-        })?;
+    };
+    let Fields { key, key_base64, value, value_type, ttl_ms, lease, flags } = fields.map_err(|error| {
+        format!("{}; each key needs a record such as {EXAMPLE}", without_position(&error))
+    })?;
     let key = match (key, key_base64) {
         (Some(key), None) => key.into_bytes(),
         (None, Some(key)) => {
@@ -126,16 +90,23 @@ fn record(number: usize, json: &str) -> Result<Record, String> {
         Some(flags) => return Err(format!("Consul's `flags` cannot be stored: change {flags} to 0")),
     };
     check_type(&value, value_type.as_deref())?;
-    if value.len() > MAX_VALUE_BYTES {
+    if value.len() > max_value_bytes {
         return Err(format!(
-            "the value has {} bytes: no node accepts more than {MAX_VALUE_BYTES}",
+            "the value has {} bytes: no node accepts more than {max_value_bytes}",
             value.len()
         ));
     }
     let parse_lease =
         |id: String| id.parse().map_err(|_| format!("`lease` is {id:?}, but must be a lease ID"));
     let lease = lease.map(parse_lease).transpose()?.map(LeaseId);
-    Ok(Record { number, key, value, ttl: ttl_ms.as_ref().map(parse_ttl).transpose()?, lease })
+    let ttl = ttl_ms.as_ref().map(parse_ttl).transpose()?;
+    Ok((Record { number, key, value, ttl, lease }, stream.byte_offset()))
+}
+
+/// Returns a message without its position, which is relative to the record.
+pub(super) fn without_position(error: &serde_json::Error) -> String {
+    let position = format!(" at line {} column {}", error.line(), error.column());
+    error.to_string().replace(&position, "")
 }
 
 fn parse_value(json: &str) -> Result<Value, String> {
