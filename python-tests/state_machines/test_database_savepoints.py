@@ -9,7 +9,9 @@ import pytest
 from raft_harness.catalog import WAYS, Catalog, expected_numbers
 from raft_harness.database_host import OpenDatabase, dump, encode_call
 from raft_harness.seeds import seed
+from raft_py import replicated
 from raft_py._sql.outcome_record import Step
+from raft_py.database import Database, StatementError
 
 
 @pytest.fixture
@@ -41,7 +43,9 @@ def test_a_bulk_insert_runs_outside_a_savepoint(open_catalog):
     leader, follower = open_catalog(), open_catalog()
     traces = trace(leader), trace(follower)
     follower.replay(*lead(leader, [(1, "bulk", False)]))
-    assert [sql for statements in traces for sql in statements if sql.startswith("SAVEPOINT")] == []
+    for statements in traces:
+        before_savepoint = itertools.takewhile(lambda sql: not sql.startswith("SAVEPOINT"), statements)
+        assert sum(sql.startswith("INSERT INTO parts") for sql in before_savepoint) >= 1500
     assert dump(follower.db) == dump(leader.db)
 
 
@@ -88,3 +92,21 @@ def test_a_failed_rollback_leaves_nothing_of_the_command(open_catalog):
     lead(leader, calls)
     assert writer.run_internal == run
     assert leader.ask("numbers") == expected_numbers(calls)
+
+
+class Index(Database):
+    tables = "CREATE VIRTUAL TABLE words USING fts5(word, content='', columnsize=0); CREATE TABLE t (v)"
+
+    @replicated
+    def run(self, sql):
+        self.db.execute(sql)
+
+
+def test_a_text_index_that_cannot_be_flushed_rejects_only_its_command(tmp_path):
+    index = OpenDatabase(Index(), tmp_path)
+    with contextlib.closing(index.host):
+        index.call("run", "DROP TABLE words_idx")
+        with pytest.raises(StatementError, match="was rolled back"):
+            index.call("run", "INSERT INTO words (rowid, word) VALUES (1, 'a')")
+        index.call("run", "INSERT INTO t VALUES (1)")
+        assert index.column("v", "t") == [1]
