@@ -81,6 +81,16 @@ def test_a_double_click_deletes_nothing(empty_cluster: Cluster, open_dashboard: 
     assert value_of(empty_cluster, "kept") == 1
 
 
+def test_a_slow_second_click_confirms_a_delete(empty_cluster: Cluster, open_dashboard: OpenDashboard) -> None:
+    empty_cluster[0].http.set_key("gone", 1).ok()
+    dashboard = open_dashboard(empty_cluster[0])
+    dashboard.row("gone").locator("button.danger").click()
+    dashboard.page.wait_for_timeout(450)
+    dashboard.page.mouse.down(click_count=2)
+    dashboard.page.mouse.up(click_count=2)
+    dashboard.row("gone").wait_for(state="detached")
+
+
 def test_a_double_click_sets_once(empty_cluster: Cluster, open_dashboard: OpenDashboard) -> None:
     dashboard = open_dashboard(empty_cluster[0])
     dashboard.open_editor().find("#key").fill("once")

@@ -1,7 +1,7 @@
 // Makes a double click, a held Enter key and a doubled Ctrl+Enter act once, on the whole page. The first one often
 // brings another control under the pointer, for which the second one was not meant.
 //
-// A control with `data-repeats` only steps through pages or time, so each of its own clicks counts.
+// A control with `data-repeats` is meant to be clicked again, such as a pager, so it gets each of its own clicks.
 
 /** The second press of a doubled Enter comes sooner than this. */
 const DOUBLE_MS = 500;

@@ -18,6 +18,8 @@ const VALUE_LINES = 2;
 const FORMATTED = 100_000;
 /** How long a delete button stays armed. */
 const ARMED_MS = 3000;
+/** A second click that comes sooner confirms nothing. The system may count a deliberate one as a double click too. */
+const DOUBLE_CLICK_MS = 400;
 
 /** What a row calls the formats of a byte value. */
 const FORMAT_NAMES = { text: "text, ", json: "JSON, ", base64: "" };
@@ -207,7 +209,8 @@ function unfold(element, short, size, whole) {
 /** A button that deletes when it is pressed a second time. */
 function remover(name, remove) {
   let armed = 0;
-  const button = h("button", { type: "button", class: "plain danger", "aria-label": `Delete ${name}` }, "Delete");
+  let armedAt = 0;
+  const button = h("button", { type: "button", class: "plain danger", "data-repeats": true, "aria-label": `Delete ${name}` }, "Delete");
   const disarm = () => {
     clearTimeout(armed);
     armed = 0;
@@ -215,12 +218,17 @@ function remover(name, remove) {
     text(button, "Delete");
     attribute(button, "aria-label", `Delete ${name}`);
   };
-  button.addEventListener("click", () => {
+  button.addEventListener("keydown", (event) => {
+    if (event.repeat && event.key === "Enter") event.preventDefault();
+  });
+  button.addEventListener("click", (event) => {
     if (armed !== 0) {
+      if (event.detail > 1 && event.timeStamp - armedAt < DOUBLE_CLICK_MS) return;
       disarm();
       remove();
       return;
     }
+    armedAt = event.timeStamp;
     button.setAttribute("data-armed", "");
     text(button, "Confirm");
     attribute(button, "aria-label", `Confirm: press again to delete ${name}`);
