@@ -127,6 +127,17 @@ def test_a_prepared_put_is_part_of_a_transaction(node: RaftNode) -> None:
     assert node.keys() == ["jobs/last"]
 
 
+def test_a_prepared_put_that_runs_again_does_not_duplicate_a_failed_job(node: RaftNode) -> None:
+    queue = Queue(node, "jobs", ttl=TIMEOUT, max_attempts=1)
+    put = queue.prepare_put("order")
+    node.txn([], [put])
+    with pytest.raises(KeyError), queue.claim(TIMEOUT):
+        raise KeyError
+    node.txn([], [put])
+    assert queue.counts() == QueueCounts(0, 0, 0, 1)
+    assert queue.retry_failed() == 1
+
+
 def test_failed_jobs_are_retried_and_discarded_in_batches(node: RaftNode) -> None:
     queue = Queue(node, "jobs")
     node.txn([], [Key(f"jobs/failed/{job_id(n)}").set(n) for n in range(501)])
