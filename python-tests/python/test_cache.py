@@ -246,3 +246,9 @@ def test_a_start_can_wait_for_the_cluster_until_the_cache_is_closed(is_async: bo
     (port,) = free_ports(1)
     with RaftClient([f"127.0.0.1:{port}"], timeout=0.5) as client:
         asyncio.run(main())
+
+
+@pytest.mark.parametrize("retry_for", [None, "5", -1, math.nan])
+def test_a_start_refuses_an_invalid_duration(retry_for: object) -> None:
+    with solo() as client, pytest.raises((TypeError, RaftError), match="retry_for is"):
+        Cache(client, "f/").start(retry_for=retry_for)
