@@ -206,6 +206,8 @@ def test_a_held_lock_is_left_alone_and_a_released_one_is_not_recreated(client_cl
         (edited,) = client_cli.json("export")
         assert (edited["value"], edited["lease"]) == ("edited", record["lease"])
     assert "skipped 1 key" in client_cli.run("import", "-", stdin=json.dumps(record)).err
+    restored = client_cli.run("import", "-", "--if-absent", stdin=json.dumps(record))
+    assert restored.out.startswith("imported 0 keys")
     assert client_cli.ok("keys") == ""
 
 

@@ -90,7 +90,7 @@ impl<'a> Summary<'a> {
     /// Returns the output of a complete import of `total` records.
     pub(super) fn result(&self, total: usize, args: &ImportArgs, output: OutputFormat) -> Vec<u8> {
         let Summary { created, changed, unchanged, skipped, .. } = self;
-        let count = total - skipped;
+        let count = if args.if_absent { *created } else { total };
         let keys = key_count(count as u64);
         let existing = format!("{skipped} that {}", if *skipped == 1 { "exists" } else { "exist" });
         let text = match (args.dry_run, args.if_absent) {
