@@ -12,6 +12,7 @@ use raft_node::offline::{VerifiedBackup, verify_backup};
 use crate::atomic_file::AtomicFile;
 use crate::client::ConnectionArgs;
 use crate::client::format::key_count;
+use crate::client::stdio::check_backup_source;
 use crate::failure::{EXIT_INTERRUPTED, Failure, print_stderr};
 use crate::path_expansion;
 use crate::progress::copy_download;
@@ -96,16 +97,8 @@ pub(crate) fn run(args: BackupArgs) -> Result<(), Failure> {
     })
 }
 
-/// Rejects `-` if it would wait for a backup to be typed.
-pub(crate) fn check_source(path: &Path) -> Result<(), Failure> {
-    if path == Path::new("-") && io::stdin().is_terminal() {
-        return Err(Failure::usage("stdin is a terminal: give the backup's file, or pipe it in"));
-    }
-    Ok(())
-}
-
 fn verify_file(path: &Path, quiet: bool) -> Result<(), Failure> {
-    check_source(path)?;
+    check_backup_source(path)?;
     let VerifiedBackup { header, keys } = verify_backup(path).map_err(Failure::general)?;
     let Header { cluster_id, index, state_hash, level, .. } = header;
     let keys = key_count(keys);

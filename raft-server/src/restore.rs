@@ -13,6 +13,7 @@ use raft_node::text::variable;
 use serde_json::json;
 
 use crate::client::args::OutputFormat;
+use crate::client::stdio::check_backup_source;
 use crate::failure::{Failure, print_stderr};
 use crate::path_expansion;
 use crate::settings::SettingLayers;
@@ -62,7 +63,7 @@ const REVOKED_TOKENS_WARNING: &str = "\
 /// When the file or the directory cannot be used.
 pub(crate) fn run(args: &RestoreArgs) -> Result<(), Failure> {
     let RestoreArgs { file, node_id, address, data_dir, output } = args;
-    crate::backup::check_source(file)?;
+    check_backup_source(file)?;
     let directory = data_dir.clone().unwrap_or_else(|| PathBuf::from("raft-data").join(node_id.as_str()));
     let Restored { from, cluster_id, at, state_hash } =
         restore(file, node_id, &directory, address).map_err(Failure::usage)?;

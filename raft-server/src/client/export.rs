@@ -13,9 +13,8 @@ use raft_node::value::{BytesAs, push_json};
 use super::args::RevisionArg;
 use super::format;
 use super::selection::Pages;
-use super::stdio::{warn, write_stdout};
+use super::stdio::{check_backup_source, warn, write_stdout};
 use super::value_type::resembles_bytes;
-use crate::backup::check_source;
 use crate::failure::Failure;
 use crate::progress::Progress;
 
@@ -65,7 +64,7 @@ fn explain_compaction(failure: raft_node::Failure) -> Failure {
 
 /// Exports the keys with a prefix from a backup. Prints nothing unless the whole backup is intact.
 pub(super) fn from_backup(backup: &Path, prefix: &str) -> Result<(), Failure> {
-    check_source(backup)?;
+    check_backup_source(backup)?;
     let keys = read_backup_keys(backup, Keys::starting_with(prefix.as_bytes())).map_err(Failure::general)?;
     let mut records = RecordWriter::new();
     for (item, ttl) in keys.items() {

@@ -26,7 +26,7 @@ mod selection;
 mod set;
 mod shell;
 mod status;
-mod stdio;
+pub(crate) mod stdio;
 mod tokens;
 mod utf8_input;
 mod value_type;

@@ -36,6 +36,14 @@ pub(super) fn read_stdin() -> Result<Vec<u8>, Failure> {
     Ok(data)
 }
 
+/// Rejects `-` if it would wait for a backup to be typed.
+pub(crate) fn check_backup_source(path: &Path) -> Result<(), Failure> {
+    if path == Path::new("-") && std::io::stdin().is_terminal() {
+        return Err(Failure::usage("stdin is a terminal: give the backup's file, or pipe it in"));
+    }
+    Ok(())
+}
+
 /// Opens a file; `-` is stdin. Also returns its name for messages.
 pub(super) fn open(file: &Path) -> Result<(String, Box<dyn Read + Send>), Failure> {
     if file == Path::new("-") {

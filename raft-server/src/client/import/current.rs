@@ -53,7 +53,7 @@ async fn is_range_empty(store: &Store, records: &[Record]) -> Result<bool, Failu
     }
 }
 
-/// Returns the key of each record, or `None` if it is not set. Without `with_values`, only its lease is known.
+/// Returns the key of each record, or `None` if it is not set. Without `with_values`, it has only a lease.
 pub(super) async fn read(
     store: &Store,
     records: &[Record],
