@@ -31,6 +31,9 @@ from raft_py._recipes import local_waiting, recipe_algorithms, shared_queue
 # No test waits for a third of it, so none passes because a waiter has polled.
 TTL = 600
 SHORT_TTL = 3
+# The 16 waiters that a gate admits each see a release, and so do some that it admitted before earlier ones
+# had arrived. If all 120 waiters of a test watched, each would see 60 on average.
+MAX_CHANGES_PER_WAITER = 40
 
 
 @pytest.fixture
@@ -75,6 +78,17 @@ async def until_queued(node, length):
     await asyncio.to_thread(queued, node, length)
 
 
+def has_waiters(store):
+    return any(backend is store._backend for backend, _, _ in list(shared_queue._queues))
+
+
+def stall_waiter(loop, client):
+    """Runs the loop until a task of it waits for the lock."""
+    task = loop.create_task(AsyncLock(client, "q", TTL).acquire())
+    eventually(lambda: loop.run_until_complete(asyncio.sleep(0)) or has_waiters(client), "it waits")
+    return task
+
+
 def add_contender(node):
     lease = node.lease(TTL).start()
     node.set(f"q/{lease.id}", None, lease=lease)
@@ -115,25 +129,26 @@ def test_waiters_with_an_object_each_read_only_their_neighbours(node, work, kind
     asyncio.run(main())
     assert permits > 1 or tokens == sorted(tokens)
     assert work["keys"] < 60 * count
-    assert work["changes"] < 20 * count
+    assert work["changes"] < MAX_CHANGES_PER_WAITER * count
     assert work["requests"] < 10 * count
-    assert not shared_queue._queues
+    assert not has_waiters(node)
 
 
 @pytest.mark.full
-def test_tasks_that_share_a_semaphore_read_only_a_short_queue(node, work):
+def test_tasks_that_share_a_semaphore_read_only_their_neighbours(node, work):
     count = 120
 
     async def contend(semaphore):
         async with semaphore:
-            assert len(node.keys()) <= 3 + 16 + 3  # The last ones may still be releasing theirs.
+            await asyncio.sleep(0)
 
     async def main():
         semaphore = AsyncSemaphore(node, "q", 3, TTL)
         await asyncio.gather(*(contend(semaphore) for _ in range(count)))
 
     asyncio.run(main())
-    assert work["changes"] < 20 * count
+    assert work["keys"] < 60 * count
+    assert work["changes"] < MAX_CHANGES_PER_WAITER * count
 
 
 @pytest.mark.full
@@ -212,7 +227,7 @@ def test_a_waiter_counts_the_contenders_beyond_those_that_it_has_read(
 @pytest.mark.full
 @pytest.mark.usefixtures("narrow_gates")
 class TestSleepingWaiters:
-    """They sleep after they have joined the cluster's queue, or before that if they share a semaphore."""
+    """They sleep after they have joined the cluster's queue."""
 
     @pytest.fixture
     def holder(self, node):
@@ -232,17 +247,17 @@ class TestSleepingWaiters:
             return (shared if is_shared else Lock(client, "q", TTL)).acquire(timeout)
 
         waits = [pool.submit(acquire) for _ in range(4)]
-        queued(node, 2 if is_shared else 5)
+        queued(node, 5)
         assert not acquire(2)
         client.close()
         assert all(isinstance(wait.exception(TIMEOUT), NotRunningError) for wait in waits)
 
-    def test_cancelled_ones_leave_their_place_to_the_next(self, node, holder, new_async, is_shared):
+    def test_cancelled_ones_leave_their_place_to_the_next(self, node, holder, new_async):
         async def main():
             cancelled = [asyncio.create_task(new_async().acquire()) for _ in range(4)]
-            await until_queued(node, 2 if is_shared else 5)
+            await until_queued(node, 5)
             last = asyncio.create_task(new_async().acquire())
-            await until_queued(node, 2 if is_shared else 6)
+            await until_queued(node, 6)
             for task in cancelled:
                 task.cancel()
             holder.release()
@@ -258,7 +273,7 @@ class TestSleepingWaiters:
             new = lambda: shared if {is_shared} else AsyncLock(client, "q", 3)
             with Lock(client, "q", {TTL}):
                 tasks = [loop.create_task(new().acquire()) for _ in range(20)]
-                while len(client.keys()) < {17 if is_shared else 21}:
+                while len(client.keys()) < 21:
                     loop.run_until_complete(asyncio.sleep(0.05))
                 loop.close()
             print(asyncio.run(new().acquire(TIMEOUT / 2)))
@@ -277,7 +292,7 @@ class TestSleepingWaiters:
             with Lock(client, "q", {TTL}):
                 for _ in range(20):
                     threading.Thread(target=contend).start()
-                while len(client.keys()) < {17 if is_shared else 21}:
+                while len(client.keys()) < 21:
                     time.sleep(0.05)
                 if os.fork() == 0:
                     print(contend())
@@ -338,8 +353,7 @@ def test_a_sleeping_waiter_passes_a_stalled_one_whose_key_is_gone(node, client, 
     loop, lock = asyncio.new_event_loop(), Lock(client, "q", SHORT_TTL)
     with Lock(node, "q", TTL):
         (holder,) = node.keys()
-        stalled = loop.create_task(AsyncLock(client, "q", TTL).acquire())
-        eventually(lambda: loop.run_until_complete(asyncio.sleep(0)) or shared_queue._queues, "it waits")
+        stalled = stall_waiter(loop, client)
         (key,) = set(node.keys()) - {holder}
         waiting = pool.submit(lock.acquire)
         queued(node, 3)
@@ -349,6 +363,63 @@ def test_a_sleeping_waiter_passes_a_stalled_one_whose_key_is_gone(node, client, 
     loop.run_until_complete(asyncio.wait({stalled}))
     loop.close()
     lock.release()
+
+
+@pytest.mark.full
+@pytest.mark.usefixtures("narrow_gates")
+def test_only_the_first_waiter_behind_a_stalled_one_waits_for_its_poll(node, client, pool):
+    def contend(ttl):
+        with Lock(client, "q", ttl):
+            return True
+
+    loop = asyncio.new_event_loop()
+    with Lock(node, "q", TTL):
+        (holder,) = node.keys()
+        stalled = stall_waiter(loop, client)
+        (key,) = set(node.keys()) - {holder}
+        waits = []
+        for ttl in (SHORT_TTL, TTL):
+            waits.append(pool.submit(contend, ttl))
+            queued(node, 2 + len(waits))
+        node.delete(key)
+    assert all(wait.result(TIMEOUT) for wait in waits)
+    stalled.cancel()
+    loop.run_until_complete(asyncio.wait({stalled}))
+    loop.close()
+
+
+@pytest.mark.full
+def test_the_tasks_of_a_blocked_loop_do_not_keep_others_from_a_free_permit(client):
+    semaphore, loop = AsyncSemaphore(client, "q", 3, TTL), asyncio.new_event_loop()
+    stalled = [loop.create_task(semaphore.acquire()) for _ in range(30)]
+    loop.run_until_complete(asyncio.sleep(0))
+    assert asyncio.run(semaphore.acquire(0))
+    for task in stalled:
+        task.cancel()
+    loop.run_until_complete(asyncio.wait(stalled))
+    loop.close()
+
+
+@pytest.mark.full
+def test_waiters_in_the_thread_pool_of_eventlet_print_no_error(node):
+    require_packages("eventlet")
+    program = f"""
+        import eventlet, eventlet.tpool; eventlet.monkey_patch()
+        client = RaftClient(["{node.address}"], timeout=TIMEOUT)
+        def contend():
+            with Lock(client, "q", {TTL}):
+                eventlet.sleep(0.005)
+                return True
+        eventlet.tpool.set_num_threads(30)
+        with Lock(client, "q", {TTL}):
+            waits = [eventlet.spawn(eventlet.tpool.execute, contend) for _ in range(30)]
+            while len(client.keys()) < 31:
+                eventlet.sleep(0.05)
+        print(sum(wait.wait() for wait in waits))
+    """
+    done = run(program, 2 * TIMEOUT)
+    assert done.stdout == "30\n", done.stderr
+    assert "Traceback" not in done.stderr
 
 
 @pytest.mark.full

@@ -12,14 +12,12 @@ import threading
 from bisect import bisect_left, insort
 from collections.abc import Awaitable, Callable
 from types import BuiltinMethodType
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from raft_py import _native
 from raft_py._kv import greenlets
 from raft_py._kv.recipe_io import Deadline
 from raft_py._platform import call_in_loop
-
-T = TypeVar("T")
 
 # Seconds until a sleeping waiter notices what nobody wakes it for, such as a closed client.
 _CHECK_INTERVAL = 0.5
@@ -62,9 +60,12 @@ class ThreadAlarm(Alarm):
         # It is unlocked while a wake-up is pending. An `Event` would take a mutex.
         self._signal = threading.Lock()
         self._signal.acquire()
+        self._thread = threading.get_native_id()
 
     def wake(self) -> None:
-        """As `Alarm.wake`."""
+        """As `Alarm.wake`. A lock of eventlet cannot wake another thread, so that sleeps on."""
+        if type(self._signal).__module__.startswith("eventlet") and threading.get_native_id() != self._thread:
+            return
         with contextlib.suppress(RuntimeError):
             self._signal.release()
 
@@ -110,9 +111,8 @@ class Place(NamedTuple):
     """A waiter at a gate. No two have the same `order` and `key`."""
 
     order: int
-    """Waiters with lower numbers pass first."""
+    """The creation revision of its key."""
     key: str
-    """Its key in the cluster, if it has one."""
     alarm: Alarm
 
 
@@ -120,7 +120,8 @@ class Gate:
     """Lets only the first waiters for a lock or semaphore send requests, while the others sleep.
 
     A gate grants nothing, so exclusion does not depend on it. It admits at least as many waiters as there are
-    permits, so it never stops a waiter for whom a permit is free. Holders do not count.
+    permits, so it stops a waiter for whom a permit is free only behind stalled ones that have lost their
+    keys. Holders do not count.
     """
 
     def __init__(self, permits: int) -> None:
@@ -129,16 +130,19 @@ class Gate:
         # The waiters that no longer need to be woken.
         self._admitted: set[Place] = set()
 
-    async def run(self, place: Place, wait: Callable[[], Awaitable[T]]) -> T:
-        """Occupies a place during a wait, which begins with `admit`."""
+    async def run(self, place: Place, wait: Callable[[], Awaitable[int]]) -> int:
+        """Occupies a place during a wait, which begins with `admit`, and returns a fencing token or 0."""
         try:
             insort(self._places, place)
-            result = await wait()
-            self._leave(place)
+            token = await wait()
+            # Whoever is ahead of a holder has a permit too, or has stalled and lost its key.
+            passed = self.nearest_before(place, len(self._places)) if token else []
+            self._leave(*passed, place)
+            self._wake(passed)
         except BaseException:  # Not `finally`: a signal handler can interrupt `_leave` too.
             self._leave(place)
             raise
-        return result
+        return token
 
     async def admit(self, place: Place, deadline: Deadline, should_wait: Callable[[], bool]) -> bool:
         """Sleeps until the place is among the first, or `should_wait` is false. Returns False on timeout."""
@@ -168,6 +172,9 @@ class Gate:
                 self._places.remove(place)
             self._admitted.discard(place)
         # Other threads may have left at the same moment, so more than one waiter may be next.
-        for place in self._places[: self._width]:
+        self._wake(self._places[: self._width])
+
+    def _wake(self, places: list[Place]) -> None:
+        for place in places:
             if place not in self._admitted and not place.alarm.is_abandoned():
                 place.alarm.wake()
