@@ -43,7 +43,7 @@ def test_deleted_keys_are_exported_from_the_history_and_from_a_backup(
         client_cli.binary("export", "app/", "--from-backup", "-", stdin=backup.read_bytes())
         == exported.encode()
     )
-    assert raft_server("backup", "--verify", backup).out.endswith("; 4 keys.\n")
+    assert "; 4 keys; " in raft_server("backup", "--verify", backup).out
 
 
 @pytest.mark.full

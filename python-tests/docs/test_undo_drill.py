@@ -106,7 +106,7 @@ def test_a_large_delete_is_undone_from_the_history_and_from_a_backup(operator: O
     operator.run(f"{client} import initial.json")
     operator.run(f"{client} tokens add app --role write --prefix users/ >app.token")
     operator.run("raft-server backup --output backup")
-    assert operator.run("raft-server backup --verify backup").endswith(f"; {KEYS} keys.\n")
+    assert f"; {KEYS} keys; " in operator.run("raft-server backup --verify backup")
     records[7]["value"] = "newer"
 
     def delete_and_write_again() -> int:

@@ -105,8 +105,8 @@ fn verify_file(path: &Path, quiet: bool) -> Result<(), Failure> {
     if !quiet {
         writeln!(
             io::stdout(),
-            "{} is intact: the state of cluster {cluster_id} at index {index}, hash {state_hash}; cluster \
-             version {level}; {keys}.",
+            "{} is intact: the state of cluster {cluster_id} at index {index}, hash {state_hash}; {keys}; \
+             cluster version {level}.",
             if path == Path::new("-") { "The backup".into() } else { path.to_string_lossy() }
         )?;
     }
