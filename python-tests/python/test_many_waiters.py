@@ -54,7 +54,8 @@ def work(monkeypatch):
 
 @pytest.fixture
 def narrow_gates(monkeypatch):
-    """With one permit, the second waiter sleeps."""
+    """With one permit, the second waiter sleeps. Only a short TTL makes it poll."""
+    monkeypatch.setattr(recipe_algorithms, "_POLL_INTERVAL", TTL)
     monkeypatch.setattr(local_waiting, "_MIN_GATE_WIDTH", 1)
 
 
@@ -349,8 +350,9 @@ def test_a_release_interrupts_a_sleeping_waiter(node, client, pool, monkeypatch)
 
 @pytest.mark.full
 @pytest.mark.usefixtures("narrow_gates")
-def test_a_sleeping_waiter_passes_a_stalled_one_whose_key_is_gone(node, client, pool):
-    loop, lock = asyncio.new_event_loop(), Lock(client, "q", SHORT_TTL)
+def test_a_sleeping_waiter_passes_a_stalled_one_whose_key_is_gone(node, client, pool, monkeypatch):
+    monkeypatch.setattr(recipe_algorithms, "_POLL_INTERVAL", 1)
+    loop, lock = asyncio.new_event_loop(), Lock(client, "q", TTL)
     with Lock(node, "q", TTL):
         (holder,) = node.keys()
         stalled = stall_waiter(loop, client)
