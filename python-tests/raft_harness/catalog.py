@@ -21,7 +21,7 @@ class Catalog(Database):
         CREATE TABLE items (id INTEGER PRIMARY KEY, name TEXT);
         CREATE INDEX by_name ON items (name);
         CREATE TABLE parts (item REFERENCES items);
-        CREATE VIRTUAL TABLE names USING fts5(name);
+        CREATE TABLE names (name);
     """
 
     @replicated
@@ -42,6 +42,8 @@ class Catalog(Database):
         elif way == "schema":
             self.db.execute(f"CREATE VIRTUAL TABLE notes_{number} USING fts5(text)")
             self.db.execute(f"INSERT INTO notes_{number} VALUES ('text')")
+            if not fails:  # With a virtual table, each later command would have a savepoint.
+                self.db.execute(f"DROP TABLE notes_{number}")
         elif way == "defer":
             self.db.execute("PRAGMA defer_foreign_keys = ON")
             self.db.execute("INSERT INTO parts VALUES (?)", (number,))
@@ -50,9 +52,9 @@ class Catalog(Database):
         self.db.execute("INSERT INTO items VALUES (?, 'second')", (number,))
 
     def numbers(self):
-        """Returns the IDs of all items, and how many names the text index finds."""
+        """Returns the IDs of all items, and the number of names."""
         ids = {number for (number,) in self.db.execute("SELECT id FROM items")}
-        return ids, self.db.execute("SELECT count(*) FROM names('name')").fetchone()[0]
+        return ids, self.db.execute("SELECT count(*) FROM names").fetchone()[0]
 
 
 def expected_numbers(calls):

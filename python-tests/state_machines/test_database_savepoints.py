@@ -15,14 +15,14 @@ from raft_py.database import Database, StatementError
 
 
 @pytest.fixture
-def open_catalog(tmp_path):
+def open_database(tmp_path):
     folders = (tmp_path / str(number) for number in itertools.count())
     with contextlib.ExitStack() as stack:
 
-        def open_one():
-            catalog = OpenDatabase(Catalog(), next(folders))
-            stack.callback(catalog.host.close)
-            return catalog
+        def open_one(kind=Catalog):
+            database = OpenDatabase(kind(), next(folders))
+            stack.callback(database.host.close)
+            return database
 
         yield open_one
 
@@ -33,25 +33,15 @@ def lead(leader, calls):
     return entries
 
 
-def trace(catalog):
+def trace(database):
     statements = []
-    catalog.host.writer.sqlite.set_trace_callback(statements.append)
+    database.host.writer.sqlite.set_trace_callback(statements.append)
     return statements
 
 
-def test_a_bulk_insert_runs_outside_a_savepoint(open_catalog):
-    leader, follower = open_catalog(), open_catalog()
-    traces = trace(leader), trace(follower)
-    follower.replay(*lead(leader, [(1, "bulk", False)]))
-    for statements in traces:
-        before_savepoint = itertools.takewhile(lambda sql: not sql.startswith("SAVEPOINT"), statements)
-        assert sum(sql.startswith("INSERT INTO parts") for sql in before_savepoint) >= 1500
-    assert dump(follower.db) == dump(leader.db)
-
-
-def test_an_outcome_does_not_depend_on_the_position_in_a_batch(open_catalog):
+def test_an_outcome_does_not_depend_on_the_position_in_a_batch(open_database):
     chance = random.Random(seed())
-    leader, alone, regrouped = open_catalog(), open_catalog(), open_catalog()
+    leader, alone, regrouped = open_database(), open_database(), open_database()
     numbers = itertools.count(1)
     calls, entries = [], []
     for first, fails in itertools.product(WAYS, (False, True)):
@@ -66,8 +56,8 @@ def test_an_outcome_does_not_depend_on_the_position_in_a_batch(open_catalog):
     assert dump(alone.db) == dump(regrouped.db) == dump(leader.db)
 
 
-def test_failing_commands_do_not_repeat_the_cleanup_after_a_bulk_insert(open_catalog):
-    leader = open_catalog()
+def test_failing_commands_do_not_repeat_the_cleanup_after_a_bulk_insert(open_database):
+    leader = open_database()
     lead(leader, [(1, "bulk", False)])
     writer = leader.host.writer.sqlite
     before = writer.total_changes
@@ -76,8 +66,8 @@ def test_failing_commands_do_not_repeat_the_cleanup_after_a_bulk_insert(open_cat
     assert writer.total_changes - before < 3 * 1500
 
 
-def test_a_failed_rollback_leaves_nothing_of_the_command(open_catalog):
-    leader = open_catalog()
+def test_a_failed_rollback_leaves_nothing_of_the_command(open_database):
+    leader = open_database()
     writer = leader.host.writer
     run = writer.run_internal
 
@@ -94,19 +84,46 @@ def test_a_failed_rollback_leaves_nothing_of_the_command(open_catalog):
     assert leader.ask("numbers") == expected_numbers(calls)
 
 
-class Index(Database):
-    tables = "CREATE VIRTUAL TABLE words USING fts5(word, content='', columnsize=0); CREATE TABLE t (v)"
+class Plain(Database):
+    tables = "CREATE TABLE t (v)"
 
     @replicated
-    def run(self, sql):
-        self.db.execute(sql)
+    def run(self, sql, attempt="SELECT 1"):
+        self.db.executescript(sql)
+        with contextlib.suppress(sqlite3.Error):
+            self.db.execute(attempt)
+
+    @replicated
+    def insert(self, count):
+        self.db.executemany("INSERT INTO t VALUES (?)", [(1,)] * count)
 
 
-def test_a_text_index_that_cannot_be_flushed_rejects_only_its_command(tmp_path):
-    index = OpenDatabase(Index(), tmp_path)
-    with contextlib.closing(index.host):
-        index.call("run", "DROP TABLE words_idx")
-        with pytest.raises(StatementError, match="was rolled back"):
-            index.call("run", "INSERT INTO words (rowid, word) VALUES (1, 'a')")
-        index.call("run", "INSERT INTO t VALUES (1)")
-        assert index.column("v", "t") == [1]
+CORRUPT_INDEX = "CREATE VIRTUAL TABLE words USING fts5(word, content='', columnsize=0); DROP TABLE words_idx"
+INDEX_A_WORD = "INSERT INTO words (rowid, word) VALUES (1, 'a')"
+
+
+def test_a_bulk_insert_runs_outside_a_savepoint(open_database):
+    leader, follower = open_database(Plain), open_database(Plain)
+    traces = trace(leader), trace(follower)
+    leader.call("insert", 100)
+    follower.replay(*leader.log)
+    assert [sql for statements in traces for sql in statements if sql.startswith("SAVEPOINT")] == []
+    assert dump(follower.db) == dump(leader.db)
+
+
+@pytest.mark.parametrize("is_one_command", [False, True])
+def test_a_text_index_that_cannot_be_flushed_rejects_only_its_command(open_database, is_one_command):
+    database = open_database(Plain)
+    if not is_one_command:
+        database.call("run", CORRUPT_INDEX)
+    with pytest.raises(StatementError, match="was rolled back"):
+        database.call("run", f"{CORRUPT_INDEX}; {INDEX_A_WORD}" if is_one_command else INDEX_A_WORD)
+    database.call("insert", 1)
+    assert database.column("v", "t") == [1]
+
+
+def test_a_follower_repeats_a_flush_whose_failure_the_command_has_caught(open_database):
+    leader, follower = open_database(Plain), open_database(Plain)
+    leader.call("run", CORRUPT_INDEX)
+    leader.call("run", INDEX_A_WORD, "SAVEPOINT flush")
+    assert follower.replay(*leader.log) == [b"null", b"null"]

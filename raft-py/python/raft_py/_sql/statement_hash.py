@@ -97,6 +97,10 @@ class StatementHasher(ChangeTriggers):
             self._untracked.remove(table)
             self._is_installed = True
 
+    def has_virtual_tables(self) -> bool:
+        """Whether the schema has any. The triggers must be installed."""
+        return bool(self._virtual)
+
     def schema_reads_counters(self) -> bool:
         """Whether a trigger, view or default may call `last_insert_rowid()` or `changes()`."""
         self.install()

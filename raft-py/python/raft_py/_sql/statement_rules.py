@@ -36,6 +36,10 @@ class StatementRules(SqlRules):
         self.can_record_deferral: Callable[[], bool] = lambda: True
         """Whether all members can replay a statement that defers foreign keys."""
 
+    def needs_savepoint(self) -> bool:
+        # Releasing it flushes the buffer of an FTS table. At the commit, a failure would halt the object.
+        return self.hasher.has_virtual_tables()
+
     def allows_local_reads(self) -> bool:
         return not self._functions.program.is_writing
 
