@@ -10,6 +10,7 @@ from raft_py import _models
 from raft_py._errors import BadRequestError
 from raft_py._generics import M
 from raft_py._kv import requests
+from raft_py._kv.composite_requests import converted
 from raft_py._kv.requests import Page, Request
 from raft_py._types import KeyValue
 
@@ -18,12 +19,11 @@ _MAX_LIMIT = 2**32 - 1
 
 
 class Listing(NamedTuple):
-    """The keys that remain to be read."""
+    """The keys to read."""
 
     prefix: str
     after: str
     limit: int
-    last_page: Page | None = None
 
     @staticmethod
     def checked(prefix: str, after: str | None, limit: int | None) -> Listing:
@@ -33,27 +33,22 @@ class Listing(NamedTuple):
         limit = _MAX_LIMIT if limit is None else int(requests.checked_count("limit", limit))
         return Listing(prefix, after or "", min(limit, _MAX_LIMIT))
 
-    @property
-    def is_complete(self) -> bool:
-        """Whether no page remains."""
-        return self.last_page is not None and (self.last_page.after is None or self.limit == 0)
+    def request(self, previous: Page | None) -> Request[Page]:
+        """Returns the request for the next page. The one that reaches the limit is the last."""
+        offset = 0 if previous is None else previous.offset + len(previous.items)
+        limit = self.limit - offset
 
-    def request(self) -> Request[Page]:
-        """Returns the request for the next page."""
-        return requests.items(self.prefix, self.last_page, limit=self.limit, after=self.after)
+        def place(page: Page) -> Page:
+            return page._replace(offset=offset, after=page.after if len(page.items) < limit else None)
 
-    def following(self, page: Page) -> Listing:
-        """Returns what remains after the next page."""
-        return self._replace(limit=self.limit - len(page.items), last_page=page)
+        return converted(requests.items(self.prefix, previous, limit=limit, after=self.after), place)
 
 
-def _all(listing: Listing, page: Page, read: Callable[[Request[Page]], Page]) -> Iterator[KeyValue]:
-    while True:
+def _all(page: Page, read: Callable[[Page | None], Page]) -> Iterator[KeyValue]:
+    yield from page.items
+    while page.after is not None:
+        page = read(page)
         yield from page.items
-        listing = listing.following(page)
-        if listing.is_complete:
-            return
-        page = read(listing.request())
 
 
 class Items(Iterator[KeyValue[M]], Generic[M]):
@@ -62,14 +57,12 @@ class Items(Iterator[KeyValue[M]], Generic[M]):
 
     __slots__ = ("_by_key", "_items", "_model", "_revision")
 
-    def __init__(
-        self, listing: Listing, read: Callable[[Request[Page]], Page], model: type[M] | None = None
-    ) -> None:
+    def __init__(self, read: Callable[[Page | None], Page], model: type[M] | None = None) -> None:
         _models.check(model)
         self._model = model
         self._by_key: dict[str, M] = {}
-        first = read(listing.request())
-        self._items = _all(listing, first, read)
+        first = read(None)
+        self._items = _all(first, read)
         self._revision = first.revision
 
     @property
@@ -97,32 +90,29 @@ class Items(Iterator[KeyValue[M]], Generic[M]):
 class AsyncItems(AsyncIterator[KeyValue[M]], Generic[M]):
     """`Items` for `async for`."""
 
-    __slots__ = ("_listing", "_model", "_read", "_ready")
+    __slots__ = ("_model", "_page", "_read", "_ready")
 
-    def __init__(
-        self, listing: Listing, read: Callable[[Request[Page]], Awaitable[Page]], model: type[M] | None = None
-    ) -> None:
+    def __init__(self, read: Callable[[Page | None], Awaitable[Page]], model: type[M] | None = None) -> None:
         _models.check(model)
         self._model = model
         self._read = read
-        self._listing = listing
+        self._page: Page | None = None
         self._ready: deque[KeyValue] = deque()
 
     @property
     def revision(self) -> int:
         """As `Items.revision`. It is known once `async for` has begun."""
-        page = self._listing.last_page
-        if page is None:
+        if self._page is None:
             raise BadRequestError("nothing was read yet: use `revision` after `async for`")
-        return page.revision
+        return self._page.revision
 
     async def __anext__(self) -> KeyValue[M]:
         while not self._ready:
-            listing = self._listing
-            if listing.is_complete:
+            last = self._page
+            if last is not None and last.after is None:
                 raise StopAsyncIteration
-            page = await self._read(listing.request())
-            if self._listing is listing:  # no other task was faster
-                self._listing = listing.following(page)
+            page = await self._read(last)
+            if self._page is last:  # no other task was faster
+                self._page = page
                 self._ready.extend(page.items)
         return cast("KeyValue[M]", _models.load_item(self._model, self._ready.popleft()))

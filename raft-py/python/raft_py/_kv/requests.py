@@ -564,6 +564,8 @@ class Page(NamedTuple):
     after: str | None
     """Where the next page begins, if there is one."""
     revision: int
+    offset: int = 0
+    """The number of keys on the earlier pages of a `Listing`."""
 
 
 def read_page(response: Any) -> Page:

@@ -145,10 +145,12 @@ class Store(BlockingCalls):
             CompactedError: the revision was compacted before the last page was read.
         """
 
-        def read(request: Request[Page]) -> Page:
-            return self._send(request, timeout, consistency)
+        listing = Listing.checked(prefix, after, limit)
 
-        return Items(Listing.checked(prefix, after, limit), read, model)
+        def read(page: Page | None) -> Page:
+            return self._send(listing.request(page), timeout, consistency)
+
+        return Items(read, model)
 
     def watch(
         self,
