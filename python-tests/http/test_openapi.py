@@ -142,7 +142,6 @@ BODIES: list[tuple[str, Any, bool]] = [
     ("/api/delete", {}, False),
     ("/api/increment", {"key": "n", "by": -(2**63)}, True),
     ("/api/increment", {"key": "n", "by": 2**63}, False),
-    ("/api/increment", {"key": "n", "by": None}, False),
     ("/api/txn", {"if": [{"key": "k", "present": True}], "then": [{"get": {"key": "k"}}]}, True),
     ("/api/txn", {"then": [{"txn": {"if": [{"prefix": "x", "absent": True}]}}]}, True),
     ("/api/txn", {"then": [{"txn": {"when": []}}]}, False),

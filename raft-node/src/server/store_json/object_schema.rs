@@ -43,7 +43,7 @@ pub(crate) enum Kind {
     Word(&'static [&'static str]),
     /// `true` or `false`.
     Flag,
-    /// An `i64`, and never null, which is how JavaScript writes `NaN`.
+    /// An `i64`.
     Signed,
     /// A `u32`.
     Count,
@@ -149,7 +149,7 @@ impl<'de> DeserializeSeed<'de> for Kind {
 
     fn deserialize<D: Deserializer<'de>>(self, from: D) -> Result<Item<'de>, D::Error> {
         match self {
-            Kind::Signed | Kind::Value | Kind::Operand => self.visit_some(from),
+            Kind::Value | Kind::Operand => self.visit_some(from),
             _ => from.deserialize_option(self),
         }
     }

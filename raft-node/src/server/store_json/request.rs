@@ -268,7 +268,6 @@ mod tests {
             (r#"{"then": [{"get": null}]}"#, "with one of `set`"),
             (r#"{"then": [{"get": {"key": null, "key": "a"}}]}"#, "duplicate field `key`"),
             (r#"{"then": [{"get": {"key": "a", "limit": -1}}]}"#, "`then[0].get.limit`: invalid value"),
-            (r#"{"then": [{"increment": {"key": "a", "by": null}}]}"#, "increment.by`: invalid type: null"),
             (&deep, "nested deeper than 16 levels"),
         ] {
             let error = read(text).unwrap_err();

@@ -83,9 +83,7 @@ fn property(field: &Field) -> Value {
             json!({ "type": ["string", "null"], "pattern": format!("^({})$", words.join("|")) })
         }
         Kind::Flag => json!({ "type": ["boolean", "null"] }),
-        Kind::Signed => {
-            json!({ "type": "integer", "format": "int64", "minimum": i64::MIN, "maximum": i64::MAX })
-        }
+        Kind::Signed => whole(i64::MIN, i64::MAX.cast_unsigned()),
         Kind::Count => whole(0, u32::MAX.into()),
         Kind::UpTo(max) => whole(1, max),
         Kind::Value | Kind::Operand => json!({}),
