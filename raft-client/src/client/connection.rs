@@ -383,7 +383,9 @@ impl Endpoint {
 
     /// Connects to the first address of the host that responds.
     pub(super) async fn stream(&self, deadline: Instant) -> Result<Stream, TransportError> {
-        let stream = self.unchecked_stream(deadline).await.map_err(TransportError::NotSent)?;
+        // It is large. Each caller's future would contain it, and a thread of musl has a stack of 128 KiB.
+        let connecting = Box::pin(self.unchecked_stream(deadline));
+        let stream = connecting.await.map_err(TransportError::NotSent)?;
         self.check_plaintext(stream, deadline).await
     }
 
