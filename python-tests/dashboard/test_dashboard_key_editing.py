@@ -88,7 +88,7 @@ def test_a_slow_second_click_confirms_a_delete(empty_cluster: Cluster, open_dash
     dashboard.page.wait_for_timeout(450)
     dashboard.page.mouse.down(click_count=2)
     dashboard.page.mouse.up(click_count=2)
-    dashboard.row("gone").wait_for(state="detached")
+    dashboard.find('#rows > li[data-key="gone"][data-deleted]').wait_for()
 
 
 def test_a_double_click_sets_once(empty_cluster: Cluster, open_dashboard: OpenDashboard) -> None:

@@ -14,6 +14,7 @@ from raft_harness.procfs import open_descriptors
 from raft_harness.proxy import LatencyProxy, ThrottlingProxy
 from raft_harness.python_binding import make_leader
 from raft_py import AsyncLock, AsyncRaftClient, Lock, RaftClient
+from raft_py._recipes import local_waiting
 
 WATCH_ALL = """
 import resource, sys
@@ -89,7 +90,9 @@ def test_shared_watches_leave_a_lost_connection(shared_cluster: Cluster) -> None
 
 
 @pytest.mark.full
-def test_lock_waiters_share_connections(shared_cluster: Cluster) -> None:
+def test_lock_waiters_share_connections(shared_cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(local_waiting, "_MIN_GATE_WIDTH", 30)  # So that all of them watch.
+
     async def wait_and_release(client: AsyncRaftClient) -> None:
         async with AsyncLock(client, "queue", ttl=300):
             pass

@@ -216,16 +216,16 @@ def test_ctrl_c_at_any_moment_leaves_no_lock_without_an_owner(node: RaftNode) ->
 
 
 @pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")
-def test_ctrl_c_at_any_moment_leaves_no_permit_and_no_place_at_a_gate(node: RaftNode) -> None:
-    files = "raft_py/recipes.py", "local_waiting.py", "shared_queue.py"
+def test_ctrl_c_at_any_moment_leaves_no_place_at_a_gate(node: RaftNode) -> None:
+    files = "local_waiting.py", "shared_queue.py"
     semaphore = Semaphore(node, "s", 2, TTL)
     queue = shared_queue.shared_queue(node._backend, "s/", 2)
-    with Semaphore(node, "s", 2, TTL):  # A contender that is alone skips the second gate.
+    with Semaphore(node, "s", 2, TTL):  # A contender that is alone skips the gate.
         for step in itertools.count():
             if not _is_interrupted(semaphore.acquire, step, files):
                 break
             assert len(node.keys()) == 1, f"step {step}"
-            assert (semaphore._held, semaphore._gate._places, queue.gate._places) == ({}, [], []), step
+            assert (semaphore._held, queue.gate._places) == ({}, []), step
     semaphore.release()
     assert step > 30
 
