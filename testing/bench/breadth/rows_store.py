@@ -34,7 +34,7 @@ def record(n: int) -> dict[str, Any]:
 
 
 def fill(store: Any, count: int, value: Any = VALUE, **options: Any) -> Any:
-    for part in chunks(names(count), 100 if len(value) > 1000 else 1000):
+    for part in chunks(names(count), 100 if len(str(value)) > 1000 else 1000):
         store.txn([], [Key(name).set(value, **options) for name in part])
     return store
 
