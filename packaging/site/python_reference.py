@@ -105,8 +105,13 @@ def class_blocks(cls: type, exported: list[Any]) -> Iterator[str]:
     if bases:
         yield "Subclass of " + ", ".join(f"`{base.__name__}`" for base in bases) + "."
     yield from docstring(cls.__doc__)
-    # Members of unexported bases are listed here, because they have no section of their own.
-    owners = [cls, *(base for base in cls.__mro__[1:] if base not in exported)]
+    if cls.__name__ == "AsyncStore":
+        yield "It is as [`AsyncRaftClient`](#asyncraftclient), without `close`, `endpoints` and `async with`."
+        return
+    # Members of unexported bases are listed here, because they have no section of their own. Those of
+    # `AsyncStore` are listed under its subclass, where readers look for them.
+    inherited = (base for base in cls.__mro__[1:] if base not in exported or base.__name__ == "AsyncStore")
+    owners = [cls, *inherited]
     owners = [owner for owner in reversed(owners) if owner.__module__.startswith("raft_py")]
     members = {name: member for owner in owners for name, member in vars(owner).items()}
     constructor = members.get("__init__")
