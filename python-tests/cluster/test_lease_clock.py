@@ -1,4 +1,4 @@
-"""The age of a lease survives restarts, within the bound of docs/reference/limits.md."""
+"""The age of a lease survives restarts, within the bound of docs/reference/guarantees.md."""
 
 import itertools
 import time

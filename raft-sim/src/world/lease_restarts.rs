@@ -4,7 +4,7 @@
 //!
 //! - No lease expires before its TTL, and no server reports less remaining time than that. Time in which no
 //!   running server knows a leader does not count.
-//! - Every lease expires within the bound that `docs/reference/limits.md` states. For a key's TTL that
+//! - Every lease expires within the bound that `docs/reference/guarantees.md` states. For a key's TTL that
 //!   nobody has renewed, that bound has no grace period.
 
 use std::collections::BTreeMap;
