@@ -1,6 +1,7 @@
 """The plans and tables of testing/bench. testing/bench/tests/ runs the load generator."""
 
 import json
+import re
 import sys
 import time
 from argparse import Namespace
@@ -50,8 +51,9 @@ def test_rounds_give_a_median_and_a_range(paired: bool, ratio: str) -> None:
     assert suite_table.cells(workload, row, result) == expected
 
 
+@pytest.mark.parametrize("host", ["the page's host", "a laptop"])
 def test_a_section_is_published_if_all_its_workloads_have_finished(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, host: str
 ) -> None:
     def run_group(group, _options, results) -> bool:
         for one in group:
@@ -62,11 +64,13 @@ def test_a_section_is_published_if_all_its_workloads_have_finished(
     def section(text: str, name: str) -> str:
         return text.partition(f"<!-- begin {name} -->")[2].partition("<!-- end")[0]
 
-    before = suite.PAGE.read_text()
+    before, hosts = re.subn(r"(?m)^Host: .*", "Host: the page's host.", suite.PAGE.read_text())
+    assert hosts == 1
     (page := tmp_path / "README.md").write_text(before)
     for name, value in {"PAGE": page, "LOGS": tmp_path, "run_group": run_group}.items():
         monkeypatch.setattr(suite, name, value)
     monkeypatch.setattr(suite, "versions", lambda _: "new programs")
+    monkeypatch.setattr(suite, "hardware", lambda: host)
     chosen = [one for name in SECTIONS for one in suite.select(name)]
     assert not suite.run_all(chosen, Namespace(scale=0.5, rows=""))
     assert not suite.run_all(chosen, Namespace(scale=1, rows="Django"))
@@ -76,6 +80,7 @@ def test_a_section_is_published_if_all_its_workloads_have_finished(
     for name in SECTIONS.keys() - {"web"}:
         text = section(page.read_text(), name)
         assert "with new programs" in text
+        assert (host in text) == (host == "a laptop")
         assert text.count("| 75.0× |") == sum(len(LABELS.get(it.name, it.rows)) for it in suite.select(name))
 
 

@@ -168,20 +168,26 @@ def _proc_directory(node: Node | Process) -> Path:
     return Path(f"/proc/{process.pid}")
 
 
-def machine_notes() -> list[str]:
-    """Describes the machine, because the results depend on it."""
+def hardware() -> str:
+    """Describes what stays the same between runs on this host."""
     model = "unknown processor"
     for line in Path("/proc/cpuinfo").read_text().splitlines():
         if line.startswith("model name"):
             model = line.partition(":")[2].strip()
             break
     memory = Path("/proc/meminfo").read_text().split()[1]
-    return [
-        f"{time.strftime('%Y-%m-%d %H:%M')}: {os.cpu_count()} cores, {model}, {int(memory) >> 20} GiB,"
-        f" Linux {platform.release()}",
-        f"load before: {os.getloadavg()[0]:.2f}; fdatasync of an overwritten 4 KiB block on this disk:"
-        f" {_fdatasync_micros():.0f} µs (median of 300)",
-    ]
+    kernel = platform.release().partition("-")[0]
+    return f"{os.cpu_count()} cores, {model}, {int(memory) >> 20} GiB, Linux {kernel}"
+
+
+def conditions() -> str:
+    """Describes what differs between runs on this host."""
+    return f"load {os.getloadavg()[0]:.2f}, disk sync {_fdatasync_micros():.0f} µs"
+
+
+def machine_notes() -> list[str]:
+    """Describes the machine, because the results depend on it."""
+    return [f"{time.strftime('%Y-%m-%d %H:%M')}: {hardware()}", conditions()]
 
 
 def _fdatasync_micros() -> float:

@@ -21,7 +21,7 @@ from collections.abc import Sequence
 from contextlib import ExitStack, suppress
 from pathlib import Path
 
-from bench_tools import REPOSITORY, machine_notes, scratch_directory
+from bench_tools import REPOSITORY, conditions, hardware, scratch_directory
 
 # isort: split
 import suite_breadth
@@ -178,11 +178,12 @@ def select(name: str) -> list[Workload]:
 
 def run_all(chosen: Sequence[Workload], options: argparse.Namespace) -> bool:
     """Runs the workloads, and publishes each section that they complete. Returns whether all finished."""
-    host, disk = machine_notes()
-    date, _, hardware = host.partition(": ")
+    date, before = time.strftime("%Y-%m-%d %H:%M"), conditions()
+    # The page states its host once, so only results from another one name theirs.
+    host = "" if f"Host: {hardware()}." in PAGE.read_text() else f", on another host: {hardware()}"
 
     def environment(workloads: Sequence[Workload]) -> str:
-        return f"{date} with {versions(workloads)}: {hardware}; {disk}"
+        return f"{date} ({before}) with {versions(workloads)}{host}"
 
     print(environment(chosen), flush=True)
     groups: dict[str, list[Workload]] = {}
