@@ -5,6 +5,7 @@ use std::any::Any;
 use raft_core::replica::{Refused, Replica, Reply};
 use tokio::sync::mpsc;
 
+use super::inbox::ReportRequest;
 use super::log_reading::{beginning, entries};
 use super::{Input, Node, NodeReply, RequestError};
 use crate::disk::Disk;
@@ -42,10 +43,10 @@ impl FailedNode {
             Input::Propose { respond, .. }
             | Input::Query { respond, .. }
             | Input::Administer { respond, .. } => respond.send(refusal()),
-            Input::Beginning(respond) => {
+            Input::Report(ReportRequest::Beginning(respond)) => {
                 let _ = respond.send(beginning(&self.replica));
             }
-            Input::Entries { first, last, respond } => {
+            Input::Report(ReportRequest::Entries { first, last, respond }) => {
                 let _ = respond.send(entries(&self.replica, first, last));
             }
             // Dropping `respond` tells the others that the node has failed.

@@ -2,8 +2,9 @@
 
 use raft_core::event_history::Report;
 
+use super::Node;
+use super::inbox::ReportRequest;
 use super::redaction::redact_history;
-use super::{Input, Node};
 use crate::api::error::RequestError;
 use crate::system::unix_micros;
 
@@ -19,7 +20,7 @@ impl Node {
     /// `Failed` if the event loop has panicked or waits for an object that hangs; `ShuttingDown`.
     pub async fn history(&self, since: u64) -> Result<Report, RequestError> {
         let with_text = self.sees_all_keys();
-        let response = self.request_report(|respond| Input::History { since, with_text, respond });
+        let response = self.request_report(|respond| ReportRequest::History { since, with_text, respond });
         let Some(mut report) = Box::pin(self.unless_hung(response)).await else {
             let stuck = || RequestError::Failed { reason: self.explain_unresponsive(None).summary };
             return Err(if self.is_terminated() { self.gone() } else { stuck() });

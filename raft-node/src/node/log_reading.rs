@@ -11,8 +11,8 @@ use raft_core::log::{StoredEntries, read_entries};
 use raft_core::replica::Replica;
 use raft_core::types::{EntryId, LogIndex, Term};
 
-use super::inbox::LogPart;
-use super::{Input, Node, SnapshotSource};
+use super::inbox::{LogPart, ReportRequest};
+use super::{Node, SnapshotSource};
 use crate::api::error::RequestError;
 use crate::disk::ReadOnlyDir;
 use crate::settings::config::Storage;
@@ -51,7 +51,7 @@ impl Node {
     }
 
     async fn log_part(&self, first: LogIndex, last: LogIndex) -> Result<LogPart, RequestError> {
-        let part = self.request_report(|respond| Input::Entries { first, last, respond }).await;
+        let part = self.request_report(|respond| ReportRequest::Entries { first, last, respond }).await;
         part.ok_or_else(|| self.gone())
     }
 
@@ -72,7 +72,7 @@ impl Node {
     ) -> Result<(EntryId, Option<(LogIndex, SnapshotSource)>), RequestError> {
         let mut tried = None;
         loop {
-            let found = self.request_report(Input::Beginning).await;
+            let found = self.request_report(ReportRequest::Beginning).await;
             let (base, oldest) = found.ok_or_else(|| self.gone())?;
             let Some(oldest) = oldest else { return Ok((base, None)) };
             if let Some(source) = self.open_snapshot(oldest.index) {

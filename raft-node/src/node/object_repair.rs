@@ -5,7 +5,8 @@ use std::time::{Duration, Instant};
 use raft_core::replica::ObjectRepair;
 use raft_core::types::NodeId;
 
-use super::{Input, Node, sleep};
+use super::inbox::ReportRequest;
+use super::{Node, sleep};
 use crate::api::error::RequestError;
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
@@ -25,7 +26,7 @@ impl Node {
         self.transfer(Some(self.config().node_id.clone()), timeout).await?;
         let mut repair = Box::new(ObjectRepair::new(name));
         loop {
-            let polled = self.request_report(|respond| Input::Repair { repair, respond }).await;
+            let polled = self.request_report(|respond| ReportRequest::Repair { repair, respond }).await;
             let is_done;
             (repair, is_done) = polled.ok_or(RequestError::TaskUnknown)?.map_err(failed)?;
             if is_done {

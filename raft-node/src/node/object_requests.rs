@@ -10,6 +10,7 @@ use raft_core::replica::Outcome;
 use raft_core::types::{Level, NodeId};
 
 use super::delete_log::Deletes;
+use super::inbox::ReportRequest;
 use super::timeouts::{self, within};
 use super::{Explanation, Leadership, Node, ReadOptions, WriteOptions, explain, session_result};
 use crate::api::Applied;
@@ -431,7 +432,7 @@ impl Node {
 
     /// Returns the names of the objects whose migration has failed, each with the error.
     pub(crate) async fn failed_upgrades(&self) -> Vec<(String, String)> {
-        let response = self.request_report(super::Input::FailedUpgrades);
+        let response = self.request_report(ReportRequest::FailedUpgrades);
         self.unless_hung(response).await.unwrap_or_default()
     }
 

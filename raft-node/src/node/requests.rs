@@ -13,6 +13,7 @@ use raft_core::types::{Level, NodeId, Time};
 use tokio::sync::{mpsc, oneshot};
 
 use super::delete_log::{Deletes, PendingDelete};
+use super::inbox::ReportRequest;
 use super::reply_batcher::ReplySender;
 use super::{Input, Node, NodeReply, ReadOptions, RequestError, WriteOptions, driver, unexpected_response};
 
@@ -86,16 +87,16 @@ impl Node {
         peer: NodeId,
         level: Level,
     ) -> Option<(PeerRoute, DiskReport)> {
-        self.request_report(|respond| Input::Handshake { peer, level, respond }).await
+        self.request_report(|respond| ReportRequest::Handshake { peer, level, respond }).await
     }
 
     /// Waits for capacity in the inbox instead of failing: a report matters most when the node is busy.
     pub(super) async fn request_report<T>(
         &self,
-        input: impl FnOnce(oneshot::Sender<T>) -> Input,
+        request: impl FnOnce(oneshot::Sender<T>) -> ReportRequest,
     ) -> Option<T> {
         let (respond, reply) = oneshot::channel();
-        self.shared.inbox.send(input(respond)).await.ok()?;
+        self.shared.inbox.send(Input::Report(request(respond))).await.ok()?;
         reply.await.ok()
     }
 }
