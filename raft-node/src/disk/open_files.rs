@@ -57,7 +57,8 @@ impl OpenFiles {
         self.open.retain(|open| open.name != name);
     }
 
-    /// Closes all files without writes to sync, except the current segment, which [`OpenFiles::gone`] needs.
+    /// Closes all files without writes to sync, except the current segment, which
+    /// [`OpenFiles::find_missing`] needs.
     pub(super) fn close_unused(&mut self) {
         let current = self.open.pop();
         self.open.retain(|open| !open.unflushed.is_empty());
@@ -66,7 +67,7 @@ impl OpenFiles {
 
     /// Returns a failure if the directory or the current segment is no longer at its path. Older segments may
     /// be open although a snapshot has replaced them.
-    pub(super) fn gone(&self, dir: &DataDir) -> Option<DiskFailure> {
+    pub(super) fn find_missing(&self, dir: &DataDir) -> Option<DiskFailure> {
         let current = self.open.last().map(|open| (&open.file, dir.file(&open.name)));
         let mut used = [(dir.directory.as_file(), dir.path().to_owned())].into_iter().chain(current);
         let (_, path) = used.find(|(file, path)| is_unlinked_or_moved(file, path))?;

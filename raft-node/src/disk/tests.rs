@@ -405,7 +405,7 @@ fn a_segment_that_is_deleted_while_the_disk_is_full_is_missed() {
     files.apply(&dir, &DiskOp::Write { file: "log-1".into(), offset: 0, data: Bytes::from("x") }).unwrap();
     files.flush(&dir).unwrap();
     files.close_unused();
-    assert!(files.gone(&dir).is_none());
+    assert!(files.find_missing(&dir).is_none());
     fs::remove_file(dir.file("log-1")).unwrap();
-    assert!(files.gone(&dir).is_some());
+    assert!(files.find_missing(&dir).is_some());
 }

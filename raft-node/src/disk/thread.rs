@@ -262,12 +262,12 @@ impl LogWriter {
 
     /// Reports that the log has left its path, or is back.
     fn check_log_path(&mut self) {
-        let gone = self.files.gone(&self.dir);
-        if self.is_gone != gone.is_some() {
-            self.is_gone = gone.is_some();
+        let missing = self.files.find_missing(&self.dir);
+        if self.is_gone != missing.is_some() {
+            self.is_gone = missing.is_some();
             // This report replaces that of a full disk.
             self.is_full = false;
-            (self.completions)(gone.map_or(Completion::HasSpace, Completion::Full));
+            (self.completions)(missing.map_or(Completion::HasSpace, Completion::Full));
         }
     }
 

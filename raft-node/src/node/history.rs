@@ -23,7 +23,7 @@ impl Node {
         let response = self.request_report(|respond| ReportRequest::History { since, with_text, respond });
         let Some(mut report) = Box::pin(self.unless_hung(response)).await else {
             let stuck = || RequestError::Failed { reason: self.explain_unresponsive(None).summary };
-            return Err(if self.is_terminated() { self.gone() } else { stuck() });
+            return Err(if self.is_terminated() { self.termination_error() } else { stuck() });
         };
         if !self.sees_object_errors() {
             redact_history(&mut report);

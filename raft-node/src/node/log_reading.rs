@@ -52,7 +52,7 @@ impl Node {
 
     async fn log_part(&self, first: LogIndex, last: LogIndex) -> Result<LogPart, RequestError> {
         let part = self.request_report(|respond| ReportRequest::Entries { first, last, respond }).await;
-        part.ok_or_else(|| self.gone())
+        part.ok_or_else(|| self.termination_error())
     }
 
     /// Reads entries from the disk, as far as they have the expected terms. Others have been replaced.
@@ -73,7 +73,7 @@ impl Node {
         let mut tried = None;
         loop {
             let found = self.request_report(ReportRequest::Beginning).await;
-            let (base, oldest) = found.ok_or_else(|| self.gone())?;
+            let (base, oldest) = found.ok_or_else(|| self.termination_error())?;
             let Some(oldest) = oldest else { return Ok((base, None)) };
             if let Some(source) = self.open_snapshot(oldest.index) {
                 return Ok((base, Some((oldest.index, source))));

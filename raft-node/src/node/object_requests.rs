@@ -170,7 +170,7 @@ impl Node {
         tokio::select! {
             biased;
             () = runs => return Ok(Ok(())),
-            _ = self.stopped_or_failed() => return Err(self.gone()),
+            _ = self.stopped_or_failed() => return Err(self.termination_error()),
             () = timeouts::sleep(time) => {}
         }
         match (without, self.find_member_by_link(|end| end.is_none())) {
@@ -233,7 +233,7 @@ impl Node {
             let reply = tokio::select! {
                 biased;
                 Ok(reply) = &mut asked.answer => reply.map_err(|reason| halted(object, &reason))?,
-                _ = self.stopped_or_failed() => return Err(self.gone()),
+                _ = self.stopped_or_failed() => return Err(self.termination_error()),
                 // The thread has applied all that the replica required, and may be busy for a long time.
                 () = until(|| object.is_preparing()), if concurrent.is_some() => Bytes::new(),
             };
@@ -242,8 +242,9 @@ impl Node {
                 return Ok(reply);
             };
             // The fault is not the query's, so clients must retry it on another node.
-            let error =
-                |reason| if self.is_running() { RequestError::Failed { reason } } else { self.gone() };
+            let error = |reason| {
+                if self.is_running() { RequestError::Failed { reason } } else { self.termination_error() }
+            };
             concurrent.run(|| query).await.unwrap_or_else(|it| Err(it.to_string())).map_err(error)
         };
         within(budget.left(), reply).await.unwrap_or(Err(RequestError::ReadTimeout))
@@ -286,7 +287,9 @@ impl Node {
             return Err(RequestError::Failed { reason });
         }
         let page = within(budget.left(), inspector.run(object, || request(budget.left()).into())).await;
-        page.ok_or(RequestError::ReadTimeout)?.ok_or_else(|| self.gone())?.map_err(RequestError::Invalid)
+        page.ok_or(RequestError::ReadTimeout)?
+            .ok_or_else(|| self.termination_error())?
+            .map_err(RequestError::Invalid)
     }
 
     /// Makes a call of the program that embeds this node, which cannot try another node as a client does. So
@@ -346,7 +349,7 @@ impl Node {
         let object = self.object(Some(name))?;
         tokio::select! {
             biased;
-            _ = self.stopped_or_failed() => Err(self.gone()),
+            _ = self.stopped_or_failed() => Err(self.termination_error()),
             reason = object.until_failed() => Err(halted(object, &reason)),
             true = changed => Ok(()),
             () = object.until_removed() => Err(removed(object)),

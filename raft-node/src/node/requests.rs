@@ -77,7 +77,7 @@ impl Node {
         match self.shared.inbox.try_send(input(respond)) {
             Ok(()) => Ok(reply),
             Err(mpsc::error::TrySendError::Full(_)) => Err(RequestError::Overloaded),
-            Err(mpsc::error::TrySendError::Closed(_)) => Err(self.gone()),
+            Err(mpsc::error::TrySendError::Closed(_)) => Err(self.termination_error()),
         }
     }
 

@@ -197,7 +197,7 @@ impl Node {
         let settled = snapshots.wait_for(|progress| progress.index >= index || progress.missed >= index);
         tokio::select! {
             Ok(progress) = settled => Ok(progress.clone()),
-            _ = self.stopped_or_failed() => Err(self.gone()),
+            _ = self.stopped_or_failed() => Err(self.termination_error()),
         }
     }
 

@@ -361,7 +361,7 @@ async fn run(parts: ThreadState, tasks: NodeTasks) -> Option<Runtime> {
     if let Some(reason) = reason {
         tracing::error!(reason, "the node has failed");
         lifecycle.send_replace(Lifecycle::Failed(reason.clone()));
-        node.shared.watchers.end(&node.gone(), true);
+        node.shared.watchers.end(&node.termination_error(), true);
         // Report the failure to clients until the host stops the node.
         match failed_node {
             Some(failed_node) => failed_node.serve_failure(&node, &reason).await,

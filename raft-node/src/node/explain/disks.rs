@@ -19,12 +19,12 @@ pub(in crate::node) const GONE_ADVICE: &str = "\
     their data, then stop this node, move its directory away, and start it. If not, restore the backup";
 
 /// Returns what has happened to the log, if it is no longer at its path.
-pub(super) fn gone(health: &DiskHealth) -> Option<&String> {
+pub(super) fn missing_log_reason(health: &DiskHealth) -> Option<&String> {
     health.full.as_ref().filter(|_| health.is_gone())
 }
 
 pub(super) fn data_gone(node_id: &NodeId, health: &DiskHealth) -> Option<Reason> {
-    let detail = format!("This node would lose its data in a restart: {}", gone(health)?);
+    let detail = format!("This node would lose its data in a restart: {}", missing_log_reason(health)?);
     Some(Reason::about(node_id, "data_gone", detail, format!("{GONE_ADVICE}.")))
 }
 
@@ -61,7 +61,7 @@ pub(super) fn full_disk(node_id: &NodeId, health: &DiskHealth) -> Option<Reason>
 /// Returns what has to be done before a cluster whose leader's disk is full accepts writes. Only the leader
 /// knows which limit was reached.
 pub(in crate::node) fn disk_full_advice(replica: &Replica) -> String {
-    if let Some(reason) = gone(replica.disk_health()) {
+    if let Some(reason) = missing_log_reason(replica.disk_health()) {
         return format!("{reason}. Do not stop the nodes: raft-server client why says how to save the data");
     }
     let consensus = replica.consensus();

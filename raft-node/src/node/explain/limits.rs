@@ -11,7 +11,7 @@ const NEAR_LIMIT: f64 = 0.8;
 pub(super) fn store(view: NodeView<'_>) -> Option<Reason> {
     let store = view.replica.machine::<Store>()?;
     let limits = view.config.limits;
-    let is_near = |used: u64, most: u64| most > 0 && used as f64 > most as f64 * NEAR_LIMIT;
+    let is_near = |used: u64, max: u64| max > 0 && used as f64 > max as f64 * NEAR_LIMIT;
     let keys = limits.keys as u64;
     let bytes = (limits.store_mib as u64) << 20;
     let detail = if is_near(store.keys(), keys) {

@@ -14,7 +14,7 @@ use crate::api::protocol::{ErrorCause, RAFT_REVISION};
 use crate::api::rows::{push_number, push_written};
 use crate::api::value::{BytesAs, push_json, push_string};
 use crate::node::{
-    Consistency, Deleted, Item, Key, ListRequest, Node, ReadOptions, Value, WriteOptions, Written,
+    Consistency, Deleted, Item, Key, ListRequest, Node, ReadOptions, ShortRead, Value, WriteOptions, Written,
 };
 use crate::server::http::input::{self, MediaType};
 use crate::server::http::problem::{Code, Problem};
@@ -139,7 +139,7 @@ pub(super) async fn read(
     key: Key,
     options: ReadOptions,
 ) -> Result<Option<Item>, Problem> {
-    if let Some(item) = node.get_short(key.clone(), SMALL_BODY_BYTES as u32, options).await? {
+    if let ShortRead::Complete(item) = node.get_short(key.clone(), SMALL_BODY_BYTES as u32, options).await? {
         return Ok(item);
     }
     let _copy = api.budgets.copies.wait(2 * api.max_value).await?;
