@@ -6,21 +6,126 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use raft_core::access::{self, TokenRole, is_refusal, machine_command};
 use raft_core::consensus::{DiskReport, PeerRoute};
-use raft_core::entry::Command;
-use raft_core::replica::{Outcome, Refused, Reply};
+use raft_core::entry::{ClientId, Command, Sequence, SessionStep};
+use raft_core::parts::is_for_object;
+use raft_core::replica::{CommandResult, Outcome, Refused, Reply};
 use raft_core::types::{Level, NodeId, Time};
 use tokio::sync::{mpsc, oneshot};
 
 use super::delete_log::{Deletes, PendingDelete};
 use super::inbox::ReportRequest;
 use super::reply_batcher::ReplySender;
-use super::{Input, Node, NodeReply, ReadOptions, RequestError, WriteOptions, driver, unexpected_response};
+use super::{
+    Input, Node, NodeReply, ReadOptions, RequestError, WriteOptions, driver, session_result,
+    unexpected_response,
+};
+use crate::api::disconnect::check_client;
 
 /// Receives the replica's response.
 type ResponseReceiver<T = NodeReply> = oneshot::Receiver<T>;
 
 impl Node {
+    /// Commits a command that deletes few keys, if any.
+    pub(super) fn commit(
+        &self,
+        data: Bytes,
+        options: &WriteOptions,
+    ) -> impl Future<Output = Result<Outcome, RequestError>> {
+        self.commit_deleting(data, options, Deletes::Few)
+    }
+
+    /// Commits a command on behalf of the caller.
+    ///
+    /// Each pending call holds this future, and thousands of them must fit into the CPU cache. So the rare
+    /// paths are boxed.
+    pub(super) async fn commit_deleting(
+        &self,
+        data: Bytes,
+        options: &WriteOptions,
+        deletes: Deletes,
+    ) -> Result<Outcome, RequestError> {
+        let must_wait =
+            !self.objects().has_store() && !is_for_object(&data) && machine_command(&data).is_some();
+        let shortened =
+            if must_wait { Some(Box::new(Box::pin(self.wait_for_store(options)).await?)) } else { None };
+        let options = shortened.as_deref().unwrap_or(options);
+        let called = self.with_caller(data);
+        let response = self.send_command(called.clone(), options, deletes)?;
+        match self.outcome(response).await? {
+            outcome if is_refused(&outcome) => {}
+            outcome => return Ok(outcome),
+        }
+        check_client()?;
+        let response = self.send_command(self.add_missing_caller(&called)?, options, deletes)?;
+        let outcome = self.outcome(response).await?;
+        if is_refused(&outcome) { Err(self.unauthorized()) } else { Ok(outcome) }
+    }
+
+    /// Sends a query on behalf of the caller.
+    pub(super) async fn query_machine(
+        &self,
+        query: Bytes,
+        options: ReadOptions,
+    ) -> Result<Bytes, RequestError> {
+        let called = self.with_caller(query);
+        let options = self.check_can_read(options)?;
+        let reply = self.pass_query(called.clone(), options).await?;
+        if !is_refusal(&reply) {
+            return Ok(reply);
+        }
+        let reply = Box::pin(self.pass_query(self.add_missing_caller(&called)?, options)).await?;
+        if is_refusal(&reply) { Err(self.unauthorized()) } else { Ok(reply) }
+    }
+
+    /// Adds the caller to a command or query that was refused without one: this node was behind the others,
+    /// and did not know that the cluster checks callers.
+    ///
+    /// # Errors
+    /// When the cluster does not accept the caller.
+    fn add_missing_caller(&self, refused: &Bytes) -> Result<Bytes, RequestError> {
+        match self.caller.named() {
+            Some(caller) if access::Caller::split(refused).is_none() => Ok(caller.call(refused)),
+            _ => Err(self.unauthorized()),
+        }
+    }
+
+    /// Adds the caller to a command or query, if the cluster may check it.
+    fn with_caller(&self, data: Bytes) -> Bytes {
+        let authenticator = self.authenticator();
+        let may_check = authenticator.has_tokens() && self.links().level() >= Level::ACCESS_TOKENS;
+        match self.caller.named().filter(|_| may_check) {
+            Some(caller) => caller.call(&data),
+            None => data,
+        }
+    }
+
+    /// Returns once this node has applied all token changes that were committed before the call.
+    ///
+    /// # Errors
+    /// See [`RequestError`].
+    pub(crate) async fn catch_up(&self, options: ReadOptions) -> Result<(), RequestError> {
+        self.check_can_forward()?;
+        self.pass_query(access::nothing(), options).await.map(drop)
+    }
+
+    /// Opens a session for writes with sequence numbers. This is idempotent.
+    pub(crate) async fn register_session(
+        &self,
+        client: ClientId,
+        timeout: Option<Duration>,
+    ) -> Result<(), RequestError> {
+        self.caller.check_role(TokenRole::Write)?;
+        let session = Some(SessionStep { client, sequence: Sequence::Open });
+        let response = self.send_command(Bytes::new(), &WriteOptions { session, timeout }, Deletes::Few)?;
+        let outcome = self.outcome(response).await?;
+        match outcome.result {
+            CommandResult::SessionOpen => Ok(()),
+            _ => session_result(&outcome).map(|_| ()),
+        }
+    }
+
     /// Returns the replica's time, which begins with the node's start.
     pub(super) fn now(&self) -> Time {
         driver::elapsed(self.shared.origin)
@@ -99,6 +204,10 @@ impl Node {
         self.shared.inbox.send(Input::Report(request(respond))).await.ok()?;
         reply.await.ok()
     }
+}
+
+fn is_refused(outcome: &Outcome) -> bool {
+    matches!(&outcome.result, CommandResult::Answer(reply) if is_refusal(reply))
 }
 
 /// Returns the error for a refused request.
