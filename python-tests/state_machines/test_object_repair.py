@@ -86,7 +86,12 @@ def test_the_advice_after_a_deployment_without_a_version_repairs_the_replicas(cl
 
     advice = eventually(differences, "it is reported", interval=0.2)[0]["advice"]
     assert "deployment" in advice
-    assert cluster.get(0, "/api/dashboard/objects").ok()["objects"][0]["health"] == "differs"
+
+    def health():
+        return cluster.get(0, "/api/dashboard/objects").ok()["objects"][0]["health"]
+
+    # The leader takes snapshots too. Each one ends the report, until the others' digests of it arrive.
+    eventually(lambda: health() == "differs", "the dashboard shows it")
     advice = advice.replace("NAME", "it").replace("NODE", "n2").replace("OTHER", "n0")
     table = ["Path", "n2", "n0", '["count"]', "2", "1"]
     eventually(lambda: follow(cluster, advice.partition("To see")[2]).out.split() == table, "both have it")
