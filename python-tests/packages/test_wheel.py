@@ -73,9 +73,9 @@ assert left.get("name") == "Raft Cluster"
 
 
 def _the_readme_runs_with(python: Path) -> None:
-    """Runs the Python examples of the README and docs verbatim, if network namespaces are available."""
-    if unavailable_reason():
-        return
+    """Runs the Python examples of the README and docs verbatim. It may skip the test, so call it last."""
+    if reason := unavailable_reason():
+        pytest.skip(f"the README's examples need network namespaces: {reason}")
     shown = "README.md or /python.md or python-objects.md or watches.md"
     command = [sys.executable, "-m", "pytest", "-q", "python-tests/docs/test_readme_python.py", "-k", shown]
     env = {"RAFT_README_PYTHON": str(python), "RAFT_SERVER_BIN": str(server_binary())}
@@ -102,10 +102,10 @@ def test_the_wheel_on_another_version_without_rust(version: str, tmp_path: Path)
     said = _run(python, "-c", PROGRAM, directory=tmp_path)
     assert said == f"(3, {version.split('.')[1]}) ['name'] leader\n"
     assert (tmp_path / "raft-data/solo").is_dir()
-    if version == OLDEST:
-        _the_readme_runs_with(python)
     for command in ([tmp_path / "venv/bin/raft-server"], [python, "-m", "raft_py"]):
         assert _run(*command, "--version", directory=tmp_path).startswith("raft-server ")
+    if version == OLDEST:
+        _the_readme_runs_with(python)
 
 
 @pytest.mark.deadline(3600)
@@ -118,5 +118,5 @@ def test_pip_install_from_a_fresh_clone(tmp_path: Path) -> None:
     install = (python, "-m", "pip", "install", "--quiet", "./clone")
     _run(*install, directory=tmp_path, timeout=3000, path=os.environ["PATH"])
     assert "leader" in _run(python, "-c", PROGRAM, directory=tmp_path)
-    _the_readme_runs_with(python)
     assert _run(tmp_path / "venv/bin/raft-server", "--version", directory=tmp_path)
+    _the_readme_runs_with(python)
