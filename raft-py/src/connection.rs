@@ -11,7 +11,7 @@ use raft_node::client::{ClientConfig, ClientTls, Credentials, Token, TokenError}
 
 use crate::background::Background;
 use crate::blocking_calls::{Options, closed, options};
-use crate::cluster::Backend;
+use crate::cluster::StoreHandle;
 use crate::errors::to_py_err;
 use crate::settings::TlsArguments;
 
@@ -76,45 +76,45 @@ fn credentials(tls: Option<TlsArguments>, token: Option<String>) -> Result<Crede
 pub(crate) struct Connection {
     settings: ClientSettings,
     /// `None` after it was closed.
-    open: Mutex<Option<(Process, Backend)>>,
+    open: Mutex<Option<(Process, StoreHandle)>>,
 }
 
 /// Returns the connections and the background thread of one process.
-fn backend_of(client: Client) -> Backend {
+fn handle_of(client: Client) -> StoreHandle {
     let store = client.store();
     let background = Background::new(move || Ok(client.inner().store()));
-    Backend { store, background: Arc::new(ProcessLocal::new(background)) }
+    StoreHandle { store, background: Arc::new(ProcessLocal::new(background)) }
 }
 
 impl Connection {
     pub(crate) fn new(settings: ClientSettings, client: Client) -> Connection {
-        Connection { settings, open: Mutex::new(Some((Process::here(), backend_of(client)))) }
+        Connection { settings, open: Mutex::new(Some((Process::here(), handle_of(client)))) }
     }
 
-    /// Returns the backend of this process.
-    pub(crate) fn backend(&self) -> Result<Backend, Failure> {
+    /// Returns the handle of this process.
+    pub(crate) fn handle(&self) -> Result<StoreHandle, Failure> {
         let mut open = self.open.lock();
         let open = open.as_mut().ok_or_else(|| closed("this client"))?;
         if !open.0.is_here() {
-            let own = (Process::here(), backend_of(self.settings.connect()?));
+            let own = (Process::here(), handle_of(self.settings.connect()?));
             // Do not drop the parent's: threads that do not exist here may hold its locks.
             std::mem::forget(std::mem::replace(open, own));
         }
         Ok(open.1.clone())
     }
 
-    /// As [`Connection::backend`], but only if this process has one already.
-    pub(crate) fn existing_backend(&self) -> Option<Backend> {
-        self.open.lock().as_ref().filter(|(process, _)| process.is_here()).map(|(_, backend)| backend.clone())
+    /// As [`Connection::handle`], but only if this process has one already.
+    pub(crate) fn existing_handle(&self) -> Option<StoreHandle> {
+        self.open.lock().as_ref().filter(|(process, _)| process.is_here()).map(|(_, handle)| handle.clone())
     }
 
     /// Refuses further calls, and ends the background thread if it belongs to this process.
     pub(crate) fn close(&self) {
-        let Some((process, backend)) = self.open.lock().take() else { return };
+        let Some((process, handle)) = self.open.lock().take() else { return };
         if process.is_here() {
-            backend.background.close();
+            handle.background.close();
         } else {
-            std::mem::forget(backend);
+            std::mem::forget(handle);
         }
     }
 }
