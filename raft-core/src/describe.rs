@@ -106,7 +106,7 @@ pub fn notice(notice: &Notice) -> String {
         }
         Notice::SnapshotNotReceived { index, reason } => format!("gives up the snapshot {index}: {reason}"),
         Notice::SnapshotInstalled { index } => format!("installs the snapshot {index}"),
-        Notice::FormerMember { peer, .. } => {
+        Notice::FormerMember { peer, .. } | Notice::PossiblyRemoved { peer, .. } => {
             format!("hears from {peer}, which is missing from its configuration")
         }
         Notice::Removed { peer } => format!("learns from {peer} that it was removed"),

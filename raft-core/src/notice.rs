@@ -70,8 +70,15 @@ pub enum Notice {
     },
     /// A server that is not a member contacts this one as if it were. It was removed from the cluster, or has
     /// the data of another cluster. This server tells it so. The node may have to connect to it for that.
-    /// Conversely, a server that may have been removed connects to an unknown member, in order to be told.
     FormerMember {
+        /// The server.
+        peer: NodeId,
+        /// The address that the server gave; empty if it gave none.
+        address: String,
+    },
+    /// An unknown server has a later configuration, which lacks this one. The node connects to that server,
+    /// which then reports whether this one was removed.
+    PossiblyRemoved {
         /// The server.
         peer: NodeId,
         /// The address that the server gave; empty if it gave none.

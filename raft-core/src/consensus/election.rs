@@ -122,7 +122,7 @@ impl Consensus {
     }
 
     /// Handles a voter's response.
-    pub(super) fn handle_vote_reply(&mut self, from: &NodeId, reply: VoteReply) {
+    pub(crate) fn handle_vote_reply(&mut self, from: &NodeId, reply: VoteReply) {
         if reply.refusal.is_some() && reply.term > self.term() {
             return self.adopt_term(reply.term, None, role_reason::LATER_TERM_OF_VOTER);
         }

@@ -151,15 +151,15 @@ fn project_leadership(leadership: &Leadership, names: NodeNumbering<'_>, mut out
     (3u8, term_start, round, transfer.is_some()).hash(&mut out);
     let mut of_peers: alloc::vec::Vec<_> = progress
         .iter()
-        .map(|(id, p)| (names(id), p.match_index, p.next_index, project_replication_state(&p.pace), p.round))
+        .map(|(id, p)| (names(id), p.match_index, p.next_index, project_replication_state(&p.state), p.round))
         .collect();
     of_peers.sort_unstable_by_key(|(name, ..)| *name);
     of_peers.hash(&mut out);
 }
 
 /// Leaves out the bytes in flight, because they matter only above several megabytes.
-fn project_replication_state(pace: &ReplicationState) -> u8 {
-    match pace {
+fn project_replication_state(state: &ReplicationState) -> u8 {
+    match state {
         ReplicationState::Probe { waiting } => u8::from(*waiting),
         ReplicationState::Replicate(_) => 2,
         ReplicationState::Snapshot(SnapshotTransfer { is_located, is_sent, .. }) => {

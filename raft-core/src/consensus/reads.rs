@@ -50,7 +50,7 @@ impl Consensus {
         }
         let RoleState::Leader(leadership) = &mut self.role else { return None };
         let progress = leadership.progress.get_mut(peer)?;
-        let has_acknowledged = matches!(progress.pace, ReplicationState::Replicate(_));
+        let has_acknowledged = matches!(progress.state, ReplicationState::Replicate(_));
         if !has_acknowledged || self.commit_index < leadership.term_start {
             return None;
         }

@@ -57,7 +57,7 @@ impl Consensus {
         for progress in leadership.progress.values_mut() {
             let is_kept = |installing: &SnapshotTransfer| self.snapshots.contains(&installing.snapshot);
             if progress.installing().is_some_and(|installing| !is_kept(installing)) {
-                progress.needs_snapshot(latest);
+                progress.become_snapshot(latest);
             }
         }
     }
@@ -176,7 +176,7 @@ impl Consensus {
             return;
         } else {
             // The follower must discard its partial file. A chunk from the start of the new file tells it so.
-            installing.go_on_from(0);
+            installing.resume_from(0);
         }
         let located = progress.installing().filter(|installing| installing.is_located && !was_located);
         if let Some(SnapshotTransfer { snapshot, next: bytes, .. }) = located.cloned() {

@@ -124,7 +124,7 @@ impl Consensus {
     }
 
     /// Handles the leader's request to start an election at once, without a pre-vote.
-    pub(super) fn handle_timeout_now(&mut self, from: &NodeId, term: Term) {
+    pub(crate) fn handle_timeout_now(&mut self, from: &NodeId, term: Term) {
         if term == self.term() && self.can_take_over() && self.leader() == Some(from) {
             self.campaign(Role::Candidate, true);
         }

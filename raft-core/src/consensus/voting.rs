@@ -1,12 +1,21 @@
 //! Decides whether this server votes for a candidate (paper §5.2, §5.4.1, dissertation §4.2.3).
 
 use super::{Consensus, RoleState};
-use crate::message::{RequestVote, VoteRefusal, VoteReply};
+use crate::message::{Message, RequestVote, VoteRefusal, VoteReply};
 use crate::notice::{Role, role_reason};
 use crate::types::{EntryId, NodeId};
 
 impl Consensus {
-    /// Answers a candidate. The response is sent only once the vote is durable.
+    /// Answers a candidate, unless this server abstains. The response is sent only once the vote is durable.
+    pub(crate) fn answer_candidate(&mut self, from: &NodeId, request: &RequestVote) {
+        if self.abstains() {
+            return;
+        }
+        let reply = self.handle_request_vote(from, request);
+        self.send(from, Message::VoteReply(reply));
+    }
+
+    /// Grants or refuses a vote, and returns the response.
     pub(crate) fn handle_request_vote(&mut self, from: &NodeId, request: &RequestVote) -> VoteReply {
         let refusal = self.reason_to_refuse(from, request);
         if refusal.is_none() && !request.pre_vote {

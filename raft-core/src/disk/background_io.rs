@@ -69,7 +69,7 @@ pub enum BackgroundOp {
         /// The first entry.
         first: EntryId,
         /// About how many bytes to read.
-        most: u32,
+        max_bytes: u32,
     },
 }
 

@@ -207,8 +207,8 @@ pub enum RecoveryError {
     /// No server can have stored this term here: terms never fall along the log, and no server reaches a term
     /// that high.
     #[error(
-        "{file}: the frame at offset {offset} holds term {found} where the log before it allows {least} to \
-         {most}. {ADVICE}"
+        "{file}: the frame at offset {offset} holds term {found} where the log before it allows {min} to \
+         {max}. {ADVICE}"
     )]
     Term {
         /// The segment.
@@ -218,9 +218,9 @@ pub enum RecoveryError {
         /// The term.
         found: Term,
         /// The lowest possible term.
-        least: Term,
+        min: Term,
         /// The highest possible term.
-        most: Term,
+        max: Term,
     },
 
     /// The last entry's term is higher than the stored term, so the server has lost its vote in that term.

@@ -46,9 +46,9 @@ pub fn read_entries(
 /// Executes [`BackgroundOp::Entries`]. Returns the entries as one sequence in postcard's encoding. Returns
 /// `None` for any other operation.
 pub fn execute_log_read(disk: &dyn ReadDisk, op: &BackgroundOp) -> Option<BackgroundOutcome> {
-    let BackgroundOp::Entries { files, first, most } = op else { return None };
+    let BackgroundOp::Entries { files, first, max_bytes } = op else { return None };
     let stored = StoredEntries { first: *first, files: files.clone() };
-    Some(match read_entries(disk, &stored, *most as usize) {
+    Some(match read_entries(disk, &stored, *max_bytes as usize) {
         Ok(entries) => Ok(encoding::append(&entries, Vec::new()).into()),
         Err(error) => Err(BackgroundError { kind: BackgroundErrorKind::Other, reason: error.to_string() }),
     })

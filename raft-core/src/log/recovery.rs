@@ -362,14 +362,14 @@ const MAX_STORED_TERM: Term = Term(2 * Term::MAX.0);
 pub(super) enum FrameError {
     Unreadable(PayloadError),
     Gap { found: LogIndex, last: LogIndex },
-    Term { found: Term, least: Term, most: Term },
+    Term { found: Term, min: Term, max: Term },
     Level { found: Level },
 }
 
 impl FrameError {
-    pub(super) fn check_term(found: Term, least: Term) -> Result<(), FrameError> {
-        let most = MAX_STORED_TERM;
-        if (least..=most).contains(&found) { Ok(()) } else { Err(FrameError::Term { found, least, most }) }
+    pub(super) fn check_term(found: Term, min: Term) -> Result<(), FrameError> {
+        let max = MAX_STORED_TERM;
+        if (min..=max).contains(&found) { Ok(()) } else { Err(FrameError::Term { found, min, max }) }
     }
 }
 
@@ -387,7 +387,7 @@ fn reason_at(file: FileName, offset: u64, reason: FrameError) -> RecoveryError {
         FrameError::Unreadable(PayloadError::Record) => RecoveryError::UnknownRecord { file, offset },
         FrameError::Gap { found, last } => RecoveryError::EntryGap { file, offset, found, last },
         FrameError::Level { found } => RecoveryError::Level { file, found },
-        FrameError::Term { found, least, most } => RecoveryError::Term { file, offset, found, least, most },
+        FrameError::Term { found, min, max } => RecoveryError::Term { file, offset, found, min, max },
     }
 }
 

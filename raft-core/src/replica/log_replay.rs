@@ -84,8 +84,10 @@ impl Replica {
         let Some(StoredEntries { first, files }) = self.stored_entries(next) else { return };
         self.storage.replay.latest_part = next;
         self.storage.replay.is_reading = true;
-        self.background_io
-            .push(BackgroundIoPurpose::Replaying, BackgroundOp::Entries { files, first, most: PART_BYTES });
+        self.background_io.push(
+            BackgroundIoPurpose::Replaying,
+            BackgroundOp::Entries { files, first, max_bytes: PART_BYTES },
+        );
     }
 
     /// Handles the entries that were read.

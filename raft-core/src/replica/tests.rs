@@ -281,7 +281,7 @@ fn a_follower_is_probed_until_its_log_is_known_to_match() {
     let mut replica = leading();
     happens(&mut replica, at(301), received("n3", matched(0)));
     let progress = replica.consensus().leadership().expect("it leads").progress();
-    let is_probing = |name| matches!(progress[&node(name)].pace, ReplicationState::Probe { .. });
+    let is_probing = |name| matches!(progress[&node(name)].state, ReplicationState::Probe { .. });
     assert_eq!((is_probing("n2"), is_probing("n3")), (true, false));
 }
 

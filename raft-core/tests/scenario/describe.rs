@@ -284,6 +284,7 @@ fn notice(notice: &Notice) -> String {
         Notice::FormerMember { peer, .. } => {
             format!("hears from {peer}, which is no member and does not know")
         }
+        Notice::PossiblyRemoved { peer, .. } => format!("hears from {peer}, whose configuration lacks it"),
         Notice::Removed { peer } => format!("hears from {peer} that it was removed"),
         Notice::HelloRejected { peer, reason } => {
             format!("and {peer} have nothing to do with each other: {reason}")

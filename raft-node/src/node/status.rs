@@ -141,7 +141,7 @@ fn peers(replica: &Replica, states: &LinkStates, now: Time) -> BTreeMap<NodeId, 
             agreed_index: replica.agreed_index(id),
             last_contact_ms: progress.answered.then(|| u64::try_from(contact).unwrap_or(u64::MAX)),
             reachable: peer_reachability::is_reachable(consensus, id, states, now),
-            state: match progress.pace {
+            state: match progress.state {
                 ReplicationState::Probe { .. } => "probe",
                 ReplicationState::Replicate(_) => "replicate",
                 ReplicationState::Snapshot(_) => "snapshot",

@@ -37,11 +37,11 @@ fn many_leases_of_one_command_are_found_in_time() {
 fn timers_are_encoded_in_few_bytes() {
     let mut leases = Leases::default();
     for n in 0..3000 {
-        leases.time_is(Time::from_micros(n * 7 % 50));
+        leases.set_time(Time::from_micros(n * 7 % 50));
         put(&mut leases, LeaseId((1 << 40) + n));
     }
     put(&mut leases, LeaseId(u64::MAX));
-    leases.time_is(Time::from_micros(1_000_005));
+    leases.set_time(Time::from_micros(1_000_005));
     assert!(!leases.due().is_empty());
     let encoded = leases.encode_timers();
     assert!(encoded.len() < 4 * 3000, "{} bytes", encoded.len());
@@ -56,7 +56,7 @@ fn frequent_elections_extend_a_lease_by_at_most_its_ttl_and_the_time_without_a_l
         put(&mut leases, LeaseId(1));
         leases.pause(Duration::from_millis(paused));
         let expired = (paused..paused + 5000).step_by(100).find(|ms| {
-            leases.time_is(at(*ms));
+            leases.set_time(at(*ms));
             leases.restart();
             leases.next_due().is_some_and(|due| due <= at(*ms)) && !leases.due().is_empty()
         });
@@ -70,7 +70,7 @@ fn expiries(ttl_ms: u64, grants: &[u64]) -> Vec<(u64, usize)> {
     let mut commands = Vec::new();
     for ms in 0..2 * ttl_ms {
         let now = Time::from_micros(ms * 1000);
-        leases.time_is(now);
+        leases.set_time(now);
         for (id, _) in (1..).zip(grants).filter(|(_, at)| **at == ms) {
             leases.put(LeaseId(id), Lease::granted(ttl_ms, LogIndex(1), None));
         }
