@@ -1,4 +1,4 @@
-"""Runs the adapters with the frameworks: their methods, and the settings in the README and a guide."""
+"""Runs the adapters with the frameworks: their methods, and the settings in the guides."""
 
 import http.cookiejar
 import importlib.util
@@ -20,8 +20,8 @@ from raft_harness.process import REPOSITORY
 from raft_harness.python_binding import command, environment
 from raft_harness.web_servers import fetch, kill_group
 
-README = REPOSITORY / "README.md"
-BLOCKS = blocks(REPOSITORY / "docs/guides/sessions-and-rate-limits.md")
+GUIDE = REPOSITORY / "docs/guides/sessions-and-rate-limits.md"
+BLOCKS = blocks(GUIDE)
 
 pytestmark = [pytest.mark.full, pytest.mark.deadline(400)]
 
@@ -338,14 +338,15 @@ assert session.cache_key in caches["sessions"]
 """
 
 
-def test_the_settings_of_the_readme_replace_redis(packages: Path, tmp_path: Path) -> None:
+def test_the_settings_of_the_guides_replace_redis(packages: Path, tmp_path: Path) -> None:
     env, (port,) = {"PYTHONPATH": str(packages), "HOME": str(tmp_path)}, free_ports(1)
     run = partial(subprocess.run, cwd=tmp_path, env=env, check=True, timeout=300)
     run([sys.executable, "-m", "django", "startproject", "mysite", "."])
-    state, settings = block_with(README, "# state.py"), block_with(README, "# settings.py")
+    state, settings = block_with(GUIDE, "# state.py"), block_with(GUIDE, "# settings.py")
     (tmp_path / "state.py").write_text(state.text.replace("7300", str(port)))
     (tmp_path / "mysite/celery.py").write_text(CELERY_APPLICATION)
     with (tmp_path / "mysite/settings.py").open("a") as file:
+        file.write(block_with(REPOSITORY / "docs/guides/celery.md", "# settings.py").text)
         file.write(settings.text)
     # As with the program `celery`, -P keeps the working directory out of the import path.
     arguments = [sys.executable, "-P", "-m", "celery", "--app", "mysite", "worker", "--concurrency", "1"]
@@ -371,13 +372,13 @@ class Second(First):
 """
 
 
-def test_the_readme_shows_a_cache_entry_that_tests_leave_alone(packages: Path, tmp_path: Path) -> None:
+def test_the_guide_shows_a_cache_entry_that_tests_leave_alone(packages: Path, tmp_path: Path) -> None:
     (temporary := tmp_path / "tmp").mkdir()
     env = {"PYTHONPATH": str(packages), "HOME": str(tmp_path), "TMPDIR": str(temporary)}
     run, port = partial(subprocess.run, cwd=tmp_path, env=env, check=True, timeout=300), free_ports(1)[0]
     run([sys.executable, "-m", "django", "startproject", "mysite", "."])
-    state, settings = block_with(README, "# state.py"), block_with(README, "# settings.py")
-    command = block_with(README, "manage.py shell")
+    state, settings = block_with(GUIDE, "# state.py"), block_with(GUIDE, "# settings.py")
+    command = block_with(GUIDE, "manage.py shell")
     page = blocks(REPOSITORY / "docs/libraries/web-applications.md")
     (isolation,) = [block.text for block in page if block.title == "Tests" and block.is_program]
     (tmp_path / "state.py").write_text(isolation + state.text.replace("7300", str(port)))

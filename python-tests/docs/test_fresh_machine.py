@@ -14,7 +14,7 @@ import pytest
 from raft_harness import Process
 from raft_harness.c_toolchain import run
 from raft_harness.debian_root import debian_root
-from raft_harness.doc_runner import block_with
+from raft_harness.doc_runner import command_with
 from raft_harness.process import REPOSITORY
 
 SECONDS = 5400
@@ -104,5 +104,5 @@ def test_the_run_command_starts_a_cluster_that_survives_its_leader(tmp_path):
     machine = FreshMachine(tmp_path)
     # The cluster needs its own network namespace for the default ports, so the downloads come first.
     machine.run("cargo fetch", online=True)
-    command = block_with(REPOSITORY / "README.md", "cargo run").text.strip()
+    command = command_with(REPOSITORY / "README.md", "cargo run")
     assert "after the kill: Raft\n" in machine.run(f"{command} >cluster.log 2>&1 &{FAILOVER}", online=False)

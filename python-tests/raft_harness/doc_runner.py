@@ -186,6 +186,12 @@ def block_with(page: Path, text: str) -> Block:
     return block
 
 
+def command_with(page: Path, text: str) -> str:
+    """The only line in the page's blocks that contains this text, without its comment."""
+    (line,) = [line for line in block_with(page, text).lines if text in line]
+    return line.partition(" # ")[0].strip()
+
+
 def _until_fence(lines: Iterator[tuple[int, str]], indent: str) -> Iterator[str]:
     for _, line in lines:
         if line == f"{indent}```":
