@@ -13,7 +13,7 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[1]
 # The wheel has its CLI without the allocator, so raft-server differs by design.
-REUSED = {"raft_client", "raft_core", "raft_etcd", "raft_node", "raft_sim"}
+REUSED = {"raft_client", "raft_common", "raft_core", "raft_etcd", "raft_node", "raft_sim"}
 
 Unit = tuple[str, str, tuple[str, ...], frozenset["Unit"]]
 """One run of the compiler: the target's name, its settings, its features, and the units that it needs."""

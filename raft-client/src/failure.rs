@@ -4,7 +4,7 @@
 use raft_core::kv::{Refusal, Store};
 use raft_core::types::InvalidNodeId;
 
-use crate::api::value::InvalidJson;
+use raft_common::api::value::InvalidJson;
 
 /// Why a call on a node or a client failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

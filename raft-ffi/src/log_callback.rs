@@ -7,9 +7,10 @@ use std::ptr::null_mut;
 use std::sync::atomic::{AtomicI32, AtomicPtr, Ordering};
 use std::time::{Duration, Instant};
 
+use raft_common::system::threads;
 use raft_fork::Process;
 use raft_fork::sync::{Condvar, Mutex, MutexGuard};
-use raft_node::{log_line, threads};
+use raft_node::log_line;
 use tracing::dispatcher::get_default;
 use tracing::span::{Attributes, Id, Record};
 use tracing::subscriber::{Interest, Subscriber, set_global_default};

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use raft_common::system::threads;
 use raft_fork::sync::{Condvar, Mutex};
-use raft_node::threads;
 
 use crate::error::{CallError, guard};
 use crate::status::raft_status::{RAFT_OVERLOADED, RAFT_SYSTEM};

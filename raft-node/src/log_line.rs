@@ -6,7 +6,7 @@ use raft_core::describe::is_command;
 use tracing::Event;
 use tracing::field::{Field, Visit};
 
-use crate::system::threads;
+use raft_common::system::threads;
 
 /// Returns the message, followed by ` name=value` for each field, and for the node that logs it.
 pub fn log_line(event: &Event<'_>, quotes_strings: bool) -> String {

@@ -5,10 +5,11 @@ use std::io::{self, Write};
 use std::sync::{Mutex, Once};
 use std::time::{Duration, Instant};
 
+use raft_common::system::threads;
+use raft_node::Config;
 use raft_node::NodeBuilder;
 use raft_node::blocking::{Call, LockOptions, Node};
 use raft_node::machine::Machine;
-use raft_node::{Config, threads};
 
 /// The limit for anything that a test expects to happen.
 const TIMEOUT: Duration = Duration::from_secs(60);

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use raft_common::system::threads;
 use raft_fork::sync::Mutex;
 use raft_node::blocking::{Failure, FailureCode};
 use raft_node::store::Store;
-use raft_node::threads;
 use tokio::runtime::{Builder, Runtime};
 
 use crate::blocking_calls::closed;

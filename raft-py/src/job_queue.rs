@@ -1,7 +1,7 @@
 //! The parts of job queues that Python shares with the CLI and the dashboard.
 
 use pyo3::prelude::*;
-use raft_client::api::job_queue;
+use raft_common::api::job_queue;
 
 /// The parts of a queue's keys.
 #[pyclass(frozen, module = "raft_py._native")]

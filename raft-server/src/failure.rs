@@ -3,8 +3,8 @@
 use std::fmt::Display;
 use std::io::{self, Write};
 
+use raft_common::system::text::without_secrets;
 use raft_node::core::describe::is_command;
-use raft_node::text::without_secrets;
 
 /// The key does not exist, or a condition does not hold. Also used when a node fails after it has started.
 pub(crate) const EXIT_FAILURE: u8 = 1;

@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 
+use raft_common::system::text::trim_setting;
 use raft_node::Config;
 use raft_node::core::types::NodeId;
-use raft_node::text::trim_setting;
 
 use crate::settings::{NodeSettings, SETTINGS, SettingLayers};
 

@@ -5,9 +5,9 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use raft_common::system::text::variable;
 use raft_node::client::import::{Import, ImportError, Imported, Progress};
 use raft_node::client::{ClientTls, Consistency, split_endpoints};
-use raft_node::text::variable;
 
 use crate::client::{ConnectionArgs, args};
 use crate::failure::{EXIT_INTERRUPTED, Failure, one_line, print_stderr, print_stdout};

@@ -39,7 +39,7 @@ use std::io::Write;
 use args::{Cli, Command};
 use failure::Failure;
 pub use invocation::Program;
-use raft_node::threads::outlive_the_file_size_limit;
+use raft_common::system::threads::outlive_the_file_size_limit;
 
 /// Runs the command and returns its exit code. `arguments` does not contain the program's name. Call this
 /// only once, at the end of a process, because it takes over signals and logging.

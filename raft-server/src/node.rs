@@ -6,10 +6,10 @@ use std::thread;
 use std::time::Duration;
 
 use clap::Args;
+use raft_common::system::text::variable;
 use raft_node::config::{Storage, Tls, TlsMode};
 use raft_node::core::types::NodeId;
 use raft_node::machine::Machine;
-use raft_node::text::variable;
 use raft_node::{Node, NodeBuilder, StartError};
 use raft_platform::signals::SignalReceiver;
 use raft_platform::{SignalKind, process, service};

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Once;
 
 use clap::builder::{OsStringValueParser, TypedValueParser};
-use raft_node::text::trim_setting;
+use raft_common::system::text::trim_setting;
 
 use crate::failure::print_notice;
 

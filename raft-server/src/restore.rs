@@ -5,11 +5,11 @@ use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use raft_common::system::text::variable;
 use raft_node::config::{is_unspecified, split_address};
 use raft_node::core::parts::Address;
 use raft_node::core::types::NodeId;
 use raft_node::offline::{Restored, restore, restored_objects};
-use raft_node::text::variable;
 use serde_json::json;
 
 use crate::client::args::OutputFormat;

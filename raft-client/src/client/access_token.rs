@@ -8,7 +8,7 @@ use std::str::FromStr;
 
 use hyper::header::HeaderValue;
 
-use crate::system::text::{self, shown_path, trim_path, trim_setting};
+use raft_common::system::text::{self, shown_path, trim_path, trim_setting};
 
 /// The longest token.
 const MAX_LEN: usize = 512;

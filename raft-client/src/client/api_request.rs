@@ -5,12 +5,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use hyper::header::{CONTENT_LENGTH, CONTENT_TYPE, HeaderMap, HeaderValue};
 use hyper::{Method, Request};
-use tokio::time::Instant;
-
-use crate::api::protocol::frames::{self, CallHead, Step};
-use crate::api::protocol::{
+use raft_common::api::protocol::frames::{self, CallHead, Step};
+use raft_common::api::protocol::{
     IDEMPOTENCY_ANSWERED_BELOW, IDEMPOTENCY_KEY, IDEMPOTENCY_SEQUENCE, MAX_TIMEOUT_MS,
 };
+use tokio::time::Instant;
+
 use crate::client::session::SequenceGuard;
 
 /// The maximum lengths of the target and the body of a multiplexed request.

@@ -1,12 +1,12 @@
 //! Downloads a backup, and checks it while it arrives, so that a part is never mistaken for the whole.
 
 use bytes::Bytes;
+use raft_common::api::protocol::MAX_LONG_TIMEOUT_MS;
 use raft_core::snapshot::{Header, Reader};
 
 use super::api_request::ApiRequest;
 use super::download::Download;
 use super::{Client, ClientError, Consistency, wire};
-use crate::api::protocol::MAX_LONG_TIMEOUT_MS;
 
 /// A backup that is being downloaded.
 pub struct BackupDownload {

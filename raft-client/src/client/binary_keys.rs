@@ -3,10 +3,10 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use raft_common::api::rows::Row;
 use serde::Deserialize;
 
 use super::{Client, ClientError, Request, encoded};
-use crate::api::rows::Row;
 
 /// The most keys that one request asks for.
 const PAGE_KEYS: usize = 10_000;

@@ -2,6 +2,9 @@
 
 use std::sync::atomic::Ordering;
 
+use raft_common::api::protocol::{
+    CONFLICTING_DATA, ErrorCause, OBJECT_HALTED, OBJECT_HEALING, PROBLEM_TYPE, SESSION_EXPIRED, STORE_FULL,
+};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
@@ -9,9 +12,6 @@ use super::api_request::{ApiRequest, Idempotency};
 use super::connection::{ApiResponse, Endpoint, TransportError};
 use super::error::{ClientError, EndpointFailure};
 use super::retry_state::RetryState;
-use crate::api::protocol::{
-    CONFLICTING_DATA, ErrorCause, OBJECT_HALTED, OBJECT_HEALING, PROBLEM_TYPE, SESSION_EXPIRED, STORE_FULL,
-};
 
 /// The result of one attempt.
 pub(super) enum AttemptOutcome {

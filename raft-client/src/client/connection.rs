@@ -14,6 +14,10 @@ use hyper::client::conn::http1::{self, SendRequest};
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HOST, HeaderValue};
 use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
+use raft_common::api::protocol::RAFT_REVISION;
+use raft_common::api::protocol::percent::{self, Plus};
+use raft_common::network::address::split as split_address;
+use raft_common::network::tls::{Connector, Stream, describe_rejection_with};
 use raft_fork::sync::Mutex;
 use tokio::runtime::{self, Handle};
 use tokio::time::{Instant, timeout_at};
@@ -26,11 +30,7 @@ use super::multiplexed::MultiplexedConnection;
 use super::plaintext_check::CheckedAddresses;
 use super::pool::{Pool, Pools};
 use super::watch_connections::WatchConnections;
-use crate::api::protocol::RAFT_REVISION;
-use crate::api::protocol::percent::{self, Plus};
 use crate::client::Token;
-use crate::network::address::split as split_address;
-use crate::network::tls::{Connector, Stream, describe_rejection_with};
 
 const LOG_TARGET: &str = "raft_node::client::connection";
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use raft_common::system::single_flight::SingleFlight;
 use raft_fork::sync::Mutex;
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -14,7 +15,6 @@ use super::failover::{CallOutcome, send_once};
 use super::local_endpoint::LocalEndpoint;
 use super::retry_state::RetryState;
 use super::{Status, wire};
-use crate::system::single_flight::SingleFlight;
 
 /// How often the client discovers the leader, so that nodes need not forward its requests.
 const DISCOVERY_INTERVAL: Duration = Duration::from_secs(2);

@@ -8,6 +8,7 @@ use futures_util::stream::FuturesUnordered;
 use http_body_util::BodyExt as _;
 use hyper::Response;
 use hyper::header::{CONTENT_DISPOSITION, HeaderValue};
+use raft_common::api::protocol::RAFT_CLUSTER;
 use raft_core::types::NodeId;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -16,7 +17,6 @@ use super::classification::refusal;
 use super::connection::{Endpoint, StreamedBody, TransportError, read};
 use super::failover::send_once;
 use super::{Client, ClientError};
-use crate::api::protocol::RAFT_CLUSTER;
 
 /// How often to check a node whose download has not begun, and how long it may take to respond.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);

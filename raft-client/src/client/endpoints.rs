@@ -4,6 +4,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use raft_common::network::tls::Connector;
+use raft_common::system::background::Spawner;
 use raft_fork::sync::{Mutex, RwLock};
 use tokio::time::Instant;
 
@@ -12,8 +14,6 @@ use super::discovery::Discovery;
 use super::error::ClientError;
 use super::local_endpoint::LocalEndpoint;
 use crate::client::Token;
-use crate::network::tls::Connector;
-use crate::system::background::Spawner;
 
 /// How long the client considers the cluster slow. Meanwhile it hedges later, so that the cluster does not
 /// get every request several times.

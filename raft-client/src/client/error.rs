@@ -1,6 +1,7 @@
 //! The errors of the client.
 
-use crate::api::protocol::ErrorCause;
+use raft_common::api::protocol::ErrorCause;
+
 use crate::client::session::NoRandomNumbers;
 pub use crate::failure::EndpointFailure;
 use crate::failure::{Failure, FailureCode};

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
+use raft_common::system::unix_micros;
 use raft_core::event_history::Report;
 
 use super::{Client, ClientError, Probe, ProbeError, spawn_all};
-use crate::system::unix_micros;
 
 /// How many short requests measure a member's clock. The first also opens the connection.
 const CLOCK_SAMPLES: usize = 4;

@@ -2,10 +2,10 @@
 
 use std::any::type_name;
 
+use raft_common::api::floats::read_exactly;
 use serde::de::DeserializeOwned;
 
 use super::{ClientError, Item, Value};
-use crate::api::floats::read_exactly;
 
 /// Also parses bytes, because that is how etcd clients store JSON.
 pub(crate) fn deserialize<T: DeserializeOwned>(key: &str, item: &Item) -> Result<T, ClientError> {

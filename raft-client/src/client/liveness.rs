@@ -6,14 +6,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use raft_common::system::background::Spawner;
+use raft_common::system::single_flight::SingleFlight;
 use raft_fork::sync::Mutex;
 use tokio::time::{Instant, sleep};
 
 use super::api_request::ApiRequest;
 use super::classification::is_no_leader;
 use super::connection::{ApiResponse, Endpoint};
-use crate::system::background::Spawner;
-use crate::system::single_flight::SingleFlight;
 
 /// The longest pause between two checks of a node that a call waits for.
 const MAX_CHECK_INTERVAL: Duration = Duration::from_millis(500);

@@ -9,15 +9,15 @@ use std::pin::{Pin, pin};
 use std::task::{Context, Poll};
 
 use bytes::{Buf as _, Bytes, BytesMut};
+use raft_common::api::protocol::MULTIPLEX_PATH;
+use raft_common::api::protocol::frames::{self, Frame, UPGRADE_PROTOCOL};
+use raft_common::network::tls::Stream;
 use tokio::io::{AsyncReadExt as _, AsyncWrite as _};
 use tokio::sync::{mpsc, oneshot};
 
 use super::connection::{ApiResponse, MAX_RESPONSE_BYTES, TransportError, media_type};
 use super::upgrade::request_upgrade;
-use crate::api::protocol::MULTIPLEX_PATH;
-use crate::api::protocol::frames::{self, Frame, UPGRADE_PROTOCOL};
 use crate::client::Token;
-use crate::network::tls::Stream;
 
 const LOG_TARGET: &str = "raft_node::client::line";
 

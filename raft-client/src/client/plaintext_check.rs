@@ -12,6 +12,8 @@ use hyper::Version;
 use hyper::client::conn::http1;
 use hyper::header::{CONNECTION, HOST};
 use hyper_util::rt::TokioIo;
+use raft_common::api::protocol::{ErrorCause, LIVENESS_PATH};
+use raft_common::network::tls::Stream;
 use raft_fork::sync::Mutex;
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -20,8 +22,6 @@ use super::classification::refusal;
 use super::connection::{ApiResponse, Endpoint, TransportError, describe, read};
 use super::liveness::with_stall_callback;
 use super::pool::STALL_TIMEOUT;
-use crate::api::protocol::{ErrorCause, LIVENESS_PATH};
-use crate::network::tls::Stream;
 
 /// A path that a proxy for the API passes. A node responds with 404, before it checks for a token.
 const API_ROOT: &str = "/api/";

@@ -9,6 +9,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use raft_common::api::protocol::frames::UPGRADE_PROTOCOL;
+use raft_common::system::in_flight::InFlightGuard;
+use raft_common::system::single_flight::SingleFlight;
 use raft_fork::sync::Mutex;
 use tokio::runtime::{Handle, Id};
 use tokio::time::{Instant, timeout_at};
@@ -17,9 +20,6 @@ use super::api_request::ApiRequest;
 use super::connection::{Connection, Endpoint, Http1Connection, TransportError};
 use super::multiplexed::MultiplexedConnection;
 use super::upgrade::{UpgradeError, within};
-use crate::api::protocol::frames::UPGRADE_PROTOCOL;
-use crate::system::in_flight::InFlightGuard;
-use crate::system::single_flight::SingleFlight;
 
 /// The maximum number of idle connections to keep.
 const MAX_IDLE_CONNECTIONS: usize = 64;

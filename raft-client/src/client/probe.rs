@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use raft_common::network::tls::Connector;
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
@@ -9,7 +10,6 @@ use super::api_request::ApiRequest;
 use super::connection::{ApiResponse, Endpoint};
 use super::error::ClientError;
 use crate::client::Token;
-use crate::network::tls::Connector;
 
 /// A node to poll.
 #[derive(Debug)]

@@ -6,6 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use raft_common::system::background::Spawner;
+use raft_common::system::in_flight::InFlightGuard;
 use raft_fork::sync::Mutex;
 use tokio::time::{Instant, sleep};
 
@@ -13,8 +15,6 @@ use super::connection::Endpoint;
 use super::endpoints::Endpoints;
 use super::error::{ClientError, EndpointFailure};
 use super::local_endpoint::LocalEndpoint;
-use crate::system::background::Spawner;
-use crate::system::in_flight::InFlightGuard;
 
 /// An attempt gets at least this much time, if there is as much left.
 const MIN_ATTEMPT_TIMEOUT: Duration = Duration::from_millis(500);

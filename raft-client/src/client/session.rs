@@ -12,8 +12,8 @@ use raft_fork::sync::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 
-use crate::system::background::Spawner;
-use crate::system::single_flight::SingleFlight;
+use raft_common::system::background::Spawner;
+use raft_common::system::single_flight::SingleFlight;
 
 /// Enough time to open a session, unless the cluster has no leader.
 pub(super) const OPEN_SESSION_TIMEOUT: Duration = Duration::from_secs(2);

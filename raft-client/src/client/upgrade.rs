@@ -5,14 +5,14 @@ use std::pin::pin;
 use std::time::Duration;
 
 use hyper::header::AUTHORIZATION;
+use raft_common::api::protocol::{LIVENESS_PATH, MULTIPLEX_PATH, frames};
+use raft_common::network::tls::Stream;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::connection::Endpoint;
 use super::liveness::with_stall_callback;
-use crate::api::protocol::{LIVENESS_PATH, MULTIPLEX_PATH, frames};
 use crate::client::Token;
-use crate::network::tls::Stream;
 
 /// The maximum number of headers in the response, as in the responses that hyper parses.
 const MAX_HEADERS: usize = 100;

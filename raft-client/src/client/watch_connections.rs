@@ -19,6 +19,8 @@ use http_body_util::BodyExt as _;
 use hyper::body::{Body, Frame};
 use hyper::header::AUTHORIZATION;
 use hyper::{Request, Response};
+use raft_common::api::protocol::HTTP2_UPGRADE_PROTOCOL;
+use raft_common::system::single_flight::SingleFlight;
 use raft_fork::sync::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::AbortHandle;
@@ -29,8 +31,6 @@ use super::connection::{DIAL_TIMEOUT, Endpoint, StreamedBody, TransportError};
 use super::pool::UPGRADE_RETRY_DELAY;
 use super::upgrade::{UpgradeError, within};
 use super::watch::IDLE_TIMEOUT;
-use crate::api::protocol::HTTP2_UPGRADE_PROTOCOL;
-use crate::system::single_flight::SingleFlight;
 
 /// The maximum number of watches of a connection.
 const MAX_STREAMS: usize = 1024;

@@ -4,8 +4,8 @@ use bytes::{Buf as _, Bytes, BytesMut};
 use raft_core::types::LogIndex;
 use serde::Deserialize;
 
-use crate::api::rows::Row;
-use crate::api::{Changed, Changes};
+use raft_common::api::rows::Row;
+use raft_common::api::{Changed, Changes};
 
 /// The longest event that the client accepts.
 const MAX_EVENT_BYTES: usize = 256 << 20;
@@ -140,10 +140,10 @@ fn changes(body: &Bytes, data: ChangeData<'_>) -> Result<Changes, String> {
 
 #[cfg(test)]
 mod tests {
+    use raft_common::api::{KeyValue, Value};
     use raft_core::kv::LeaseId;
 
     use super::*;
-    use crate::api::{KeyValue, Value};
 
     const STREAM: &str = "event: progress\nid: 3\ndata: {\"revision\":3}\n\n\
         event: change\nid: 7\ndata: {\"revision\":7,\"changes\":[\

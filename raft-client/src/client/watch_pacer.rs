@@ -12,7 +12,7 @@ use raft_fork::sync::Mutex;
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::{Instant, timeout, timeout_at};
 
-use crate::system::in_flight::InFlightGuard;
+use raft_common::system::in_flight::InFlightGuard;
 
 /// Up to this number of attempts begin without waiting. Further ones need a permit, of which there are just
 /// as many.

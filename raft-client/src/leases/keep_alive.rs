@@ -324,11 +324,11 @@ impl<F: FnOnce()> Drop for CallOnDrop<F> {
 
 #[cfg(test)]
 mod tests {
+    use raft_common::system::test_clock::TIMEOUT;
     use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 
     use super::*;
     use crate::leases::LeaseRegistry;
-    use crate::system::test_clock::TIMEOUT;
 
     /// The TTL of the leases that expire in a test.
     const TTL: Duration = Duration::from_secs(2);

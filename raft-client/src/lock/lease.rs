@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use raft_common::system::background::ActiveRuntime;
 use raft_fork::sync::Mutex;
 use tokio::sync::{OnceCell, oneshot};
 use tokio::time::{sleep, timeout};
@@ -15,7 +16,6 @@ use crate::failure::{Failure, FailureCode};
 use crate::leases::keep_alive::{CallOnDrop, LeaseState};
 use crate::leases::{REVOKE_TIMEOUT, Registration};
 use crate::store::{Compare, Comparison, LeaseId, Op, Revision, Store, millis};
-use crate::system::background::ActiveRuntime;
 
 pub(super) const LOG_TARGET: &str = "raft_node::lock";
 /// For how long beyond its TTL the revocation of a lease is retried. A lease outlasts an outage of the

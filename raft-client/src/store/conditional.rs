@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use raft_common::api::rows::row_or_null;
 use raft_core::kv::{Attach, Operand};
 
 use super::lease::millis;
@@ -10,7 +11,6 @@ use super::{
     Compare, Comparison, IntoKeys, IntoValue, LeaseId, Op, OperationResult, Range, Revision, Store, Txn,
     Written,
 };
-use crate::api::rows::row_or_null;
 use crate::failure::{Failure, FailureCode};
 
 /// The conditions and the lease of [`Store::set_with`]. All conditions must hold.

@@ -4,13 +4,13 @@ use std::any::type_name;
 use std::borrow::Cow;
 
 use bytes::Bytes;
+use raft_common::api::encoding_check::{EncodingCheck, Format};
+use raft_common::api::floats::read_exactly;
+use raft_common::api::value;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::{KeyValue, Keys, Value};
-use crate::api::encoding_check::{EncodingCheck, Format};
-use crate::api::floats::read_exactly;
-use crate::api::value;
 use crate::failure::Failure;
 
 /// Stores any `Serialize` type as JSON: `store.set("limits", Json(&limits))`. Floats must be finite.

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
+use raft_common::api::protocol::{MAX_LEASE, MAX_LEASES_PER_PAGE};
+use raft_common::system::background::ActiveRuntime;
 use tokio::time::timeout;
 
 use super::{Consistency, LeaseId, LeaseInfo, Range, Store};
-use crate::api::protocol::{MAX_LEASE, MAX_LEASES_PER_PAGE};
 use crate::failure::{Failure, FailureCode};
 use crate::leases::keep_alive::LeaseBackend;
 use crate::leases::{REVOKE_TIMEOUT, Revocations};
-use crate::system::background::ActiveRuntime;
 
 impl Store {
     /// Creates a lease that the caller has to renew. [`Store::lease`] renews it automatically.

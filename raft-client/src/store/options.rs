@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use crate::api::{Consistency, MAX_TIMEOUT};
+use raft_common::api::{Consistency, MAX_TIMEOUT};
+
 use crate::failure::Failure;
 
 /// The options of a call. `None` means the default of the node or client.

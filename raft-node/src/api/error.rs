@@ -2,16 +2,16 @@
 
 use std::fmt::{self, Display};
 
+use raft_common::api::protocol::ErrorCause;
+use raft_common::network::tls::TlsError;
+use raft_common::system::text::shown_path;
 use raft_core::kv::{KeyValue, Refusal};
 use raft_core::message::LevelTooLow;
 use raft_core::replica::TaskRefused;
 use raft_core::types::{LogIndex, NodeId};
 
-use super::protocol::ErrorCause;
-use crate::network::tls::TlsError;
 use crate::settings::config::ConfigError;
 use crate::settings::with_setting_names;
-use crate::system::text::shown_path;
 
 const NODE_FAILED: &str = "this node has stopped working";
 

@@ -1,11 +1,11 @@
 //! Classifies a [`RequestError`]. HTTP, etcd's API and the bindings only render the result.
 
 use raft_client::FailureCode;
+use raft_common::api::protocol::{CONFLICTING_DATA, SESSION_EXPIRED, STORE_FULL};
+use raft_common::api::rows::row_or_null;
 use raft_core::kv::Refusal;
 
 use super::error::RequestError;
-use super::protocol::{CONFLICTING_DATA, SESSION_EXPIRED, STORE_FULL};
-use super::rows::row_or_null;
 
 /// The reason for a request that some members do not understand yet.
 pub(crate) const LEVEL_TOO_LOW: &str = "level_too_low";

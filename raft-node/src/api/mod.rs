@@ -17,9 +17,8 @@ use serde::Serialize;
 use utoipa::ToSchema;
 use utoipa::openapi::Ref;
 
-pub use raft_client::api::{Deleted, Leadership, Request, WatchRequest, Written};
-pub(crate) use raft_client::api::{protocol, rows};
 pub use raft_client::value;
+pub use raft_common::api::{Deleted, Leadership, Request, WatchRequest, Written};
 pub use raft_core::access::{TokenRole, Tokens};
 pub use raft_core::consensus::Change;
 pub use raft_core::entry::{ClientId, Sequence, SessionStep};

@@ -3,11 +3,11 @@ use std::net::TcpListener;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use raft_common::api::value::from_json;
 use raft_core::types::NodeId;
 
 use super::*;
 use crate::NodeBuilder;
-use crate::api::value::from_json;
 use crate::client::ClientConfig;
 use crate::machine::{Committed, Machine, StateMachine};
 use crate::settings::config::{Config, Storage, parse_peers};

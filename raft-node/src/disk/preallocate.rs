@@ -10,6 +10,7 @@ use std::sync::mpsc::Receiver;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use raft_common::system::threads::JobThread;
 use raft_core::disk::FileName;
 use raft_fork::sync::{Condvar, Mutex};
 use raft_platform::fs::{FileExt as _, allocate, remove_file, rename, sync_all, sync_data};
@@ -19,7 +20,6 @@ use super::data_dir::DataDir;
 use super::file_names::RESERVE_FILE;
 use super::open_files::failure;
 use super::{DiskFailure, Operation};
-use crate::system::threads::JobThread;
 
 /// How many zeros are written and synced at once. A sync of the log may have to wait for that many.
 const CHUNK_BYTES: usize = 256 << 10;

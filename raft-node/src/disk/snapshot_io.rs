@@ -6,6 +6,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use raft_common::system::threads::JobThread;
 use raft_core::disk::{
     BackgroundError, BackgroundErrorKind, BackgroundOp, BackgroundOutcome, BackgroundSeq, FileName,
 };
@@ -16,7 +17,6 @@ use raft_platform::permissions::create_with;
 
 use super::data_dir::{DataDir, is_full};
 use super::{Completion, open_files};
-use crate::system::threads::JobThread;
 
 /// The thread `raft-snapshot`. Dropping it finishes all submitted operations.
 pub(super) type SnapshotIoThread = JobThread<(BackgroundSeq, BackgroundOp)>;

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use raft_common::system::threads;
 use raft_core::disk::{BackgroundOp, BackgroundSeq, DiskBatch, DiskOp};
 use raft_fork::sync::{Condvar, Mutex};
 
@@ -16,7 +17,6 @@ use super::preallocate::SegmentPreallocator;
 use super::snapshot_io::{self, SnapshotIoThread};
 use super::{Completion, Disk, DiskFailure, Operation};
 use crate::api::metrics::NodeMetrics;
-use crate::system::threads;
 
 /// How often to check for free space when the disk is full, and whether the log is still at its path.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);

@@ -14,6 +14,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use bytes::Bytes;
+use raft_common::system::threads;
 use raft_core::types::LogIndex;
 use raft_fork::File;
 use raft_fork::sync::Mutex;
@@ -22,7 +23,6 @@ use raft_platform::permissions::create_with;
 
 use super::HealthWarning;
 use super::watchdog::CHECK_INTERVAL;
-use crate::system::threads;
 
 /// A single crash may have another cause.
 const CRASHES_UNTIL_REJECTED: usize = 2;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tokio::sync::Semaphore;
 
-use crate::system::threads;
+use raft_common::system::threads;
 
 /// How many of the program's queries of one object run at once.
 pub(super) const MAX_QUERIES: usize = 8;

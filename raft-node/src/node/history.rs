@@ -1,12 +1,12 @@
 //! The node's event history, for operators.
 
+use raft_common::system::unix_micros;
 use raft_core::event_history::Report;
 
 use super::Node;
 use super::inbox::ReportRequest;
 use super::redaction::redact_history;
 use crate::api::error::RequestError;
-use crate::system::unix_micros;
 
 /// JavaScript's numbers hold 53 bits.
 const RUN_BITS: u32 = 53;

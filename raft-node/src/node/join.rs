@@ -3,12 +3,12 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use raft_common::api::protocol::ErrorCause;
 use raft_core::types::{ClusterId, NodeId};
 use raft_fork::sync::Mutex;
 use tokio::sync::watch;
 
 use super::{Explanation, Input, Node, Reason};
-use crate::api::protocol::ErrorCause;
 use crate::client::{Client, ClientConfig, ClientError, Member, NewMember, Status};
 use crate::settings::config::Config;
 use crate::settings::with_setting_names;

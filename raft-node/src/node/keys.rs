@@ -120,7 +120,7 @@ impl Node {
 
 /// Refuses invalid JSON, which would make every listing that contains it invalid.
 pub(super) fn check_json(value: &Value) -> Result<(), RequestError> {
-    crate::api::value::check(value).map_err(|error| RequestError::Invalid(format!("the value {error}")))
+    raft_common::api::value::check(value).map_err(|error| RequestError::Invalid(format!("the value {error}")))
 }
 
 /// Returns what a command that sets a key has done.

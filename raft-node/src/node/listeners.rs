@@ -3,12 +3,12 @@
 use std::net::{SocketAddr, TcpListener, ToSocketAddrs};
 use std::path::Path;
 
+use raft_common::network::sockets;
 use raft_platform::net::command_to_find_listener;
 
 use super::listen_address;
 use super::port_owner::{describe_other_node, describe_related_process};
 use crate::api::error::StartError;
-use crate::network::sockets;
 use crate::settings::ServerOptions;
 use crate::settings::config::{Config, parse_host, split_address};
 

@@ -5,6 +5,7 @@
 
 use std::io;
 
+use raft_common::system::threads::unblocked;
 use raft_core::disk::SnapshotFile;
 use raft_core::entry::Entry;
 use raft_core::log::{StoredEntries, read_entries};
@@ -16,7 +17,6 @@ use super::{Node, SnapshotSource};
 use crate::api::error::RequestError;
 use crate::disk::ReadOnlyDir;
 use crate::settings::config::Storage;
-use crate::system::threads::unblocked;
 
 /// The maximum entries, and approximate bytes, per batch for the reader of a recording.
 const MAX_ENTRIES: usize = 4096;

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
+use raft_common::network::tls::Caller;
 use raft_core::types::NodeId;
 
 use super::{Node, join};
-use crate::network::tls::Caller;
 
 /// How long other members may take to list the members. The caller's connection times out after a second.
 const QUERY_TIMEOUT: Duration = Duration::from_millis(700);

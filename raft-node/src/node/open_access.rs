@@ -3,13 +3,13 @@
 
 use std::time::Duration;
 
+use raft_common::system::text::{trim_setting, variable};
 use tokio::time::sleep;
 
 use super::{Node, ReadOptions};
 use crate::log_targets::VISIBLE_WARNING_SPAN;
 use crate::settings::config::TlsMode;
 use crate::settings::{has_flags, switch, with_setting_names};
-use crate::system::text::{trim_setting, variable};
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 

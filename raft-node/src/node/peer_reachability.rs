@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
+use raft_common::api::protocol::PEER_REFUSES;
 use raft_core::consensus::{Consensus, MemberRole};
 use raft_core::replica::Role;
 use raft_core::types::{NodeId, Time};
 
 use super::quorum_loss::RECOVER_ADVICE;
 use super::{Reason, members};
-use crate::api::protocol::PEER_REFUSES;
 use crate::node::transport::{ConnectFailureKind, LinkStates};
 use crate::settings::config::{Config, is_loopback, split_address};
 

@@ -4,6 +4,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use raft_client::leases::{REVOKE_TIMEOUT, Revocations};
+use raft_common::system::threads;
 use raft_core::consensus::Consensus;
 use tokio::runtime::Builder;
 use tokio::sync::mpsc::error::TrySendError;
@@ -12,7 +13,6 @@ use super::inbox::Input;
 use super::timeouts::within;
 use super::{Lifecycle, Node, Reason, WriteOptions, explain};
 use crate::api::error::RequestError;
-use crate::system::threads;
 
 /// How long a request waits for the reason why the replica's thread has ended.
 const FAILURE_REASON_TIMEOUT: Duration = Duration::from_millis(200);

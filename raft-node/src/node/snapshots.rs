@@ -4,6 +4,7 @@ use std::io;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use raft_common::system::threads::unblocked;
 use raft_core::consensus::Observation;
 use raft_core::disk::SnapshotFile;
 use raft_core::replica::{SnapshotProgress, TaskRefused};
@@ -19,7 +20,6 @@ use crate::api::error::RequestError;
 use crate::disk::MemoryFiles;
 use crate::disk::offline::verify_snapshot;
 use crate::settings::config::Storage;
-use crate::system::threads::unblocked;
 
 /// How many bytes to read at once.
 const READ_BYTES: usize = 256 << 10;
@@ -118,7 +118,7 @@ impl Node {
     /// Returns the default timeout of a backup. The snapshot of a large store takes longer than the request
     /// timeout. Without a leader, a backup fails as soon as other requests.
     pub(crate) fn backup_timeout(&self) -> Option<Duration> {
-        self.leader().leader_id.map(|_| Duration::from_millis(crate::api::protocol::MAX_TIMEOUT_MS))
+        self.leader().leader_id.map(|_| Duration::from_millis(raft_common::api::protocol::MAX_TIMEOUT_MS))
     }
 
     /// Starts to read a snapshot of the whole store. A stale backup uses this node's newest snapshot. Any

@@ -8,6 +8,8 @@ use std::sync::atomic::AtomicBool;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use raft_common::network::tls::TlsContext;
+use raft_common::system::{threads, unix_micros};
 use raft_core::consensus::{Configuration, Timing};
 use raft_core::parts;
 use raft_core::replica::{Options, RecoveredState, Replica};
@@ -27,14 +29,12 @@ use crate::disk::atomic_replace::replaced_cluster;
 use crate::disk::recorder::{self, Recorder};
 use crate::disk::{Completion, Disk};
 use crate::machine::{MachineEvent, MachineSet};
-use crate::network::tls::TlsContext;
 use crate::node::access::{Authenticator, Caller};
 use crate::node::inbox::Input;
 use crate::node::transport::{LinkStates, PeerConnections};
 use crate::node::watchers::Watchers;
 use crate::settings::config::{Config, Storage};
 use crate::settings::{NodeBuilder, ServerOptions};
-use crate::system::{threads, unix_micros};
 
 /// How long a stopped node waits for tasks on other threads that cannot be cancelled, such as resolving a
 /// host name.

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
-use crate::system::threads;
+use raft_common::system::threads;
 
 /// Waits for `work`, at most this long. Returns `None` on timeout.
 ///

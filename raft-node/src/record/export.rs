@@ -4,13 +4,13 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
+use raft_common::system::threads::unblocked;
 use raft_core::types::{EntryId, LogIndex};
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::RecordingError;
 use crate::disk::recorder::Piece;
 use crate::node::{Node, SnapshotSource};
-use crate::system::threads::unblocked;
 
 /// How many bytes to read from the ring at once.
 const READ_BYTES: usize = 256 << 10;

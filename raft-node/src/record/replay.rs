@@ -14,9 +14,10 @@ use raft_core::types::Time;
 
 pub use raft_core::recording::{ReplayStep, Summary};
 
+use raft_common::system::threads::panic_text;
+
 use super::log::stored;
 use crate::disk::recorder::{RecordingSelector, read_pieces};
-use crate::system::threads::panic_text;
 
 /// Why a replay failed.
 #[derive(Debug, thiserror::Error)]

@@ -5,13 +5,13 @@ use std::io::{self, ErrorKind, Write as _};
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use raft_common::system::threads::unblocked;
 use raft_fork::File;
 use raft_platform::fs::{remove_file, sync_all};
 use raft_platform::permissions::create_with;
 
 use super::{Recording, RecordingError};
 use crate::disk::file_names::SAVED_RECORDING;
-use crate::system::threads::unblocked;
 
 /// How many recordings are kept for each occasion. Otherwise a node that fails after every restart, or gets a
 /// signal every night, would fill its disk.

@@ -5,14 +5,14 @@ use std::borrow::Cow;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use raft_common::api::protocol::percent::{self, Plus};
+use raft_common::api::value::{self, BytesAs};
 use raft_core::entry::{ClientId, SessionStep};
 use raft_core::kv::{Key, Value};
 use raft_core::message::{AppendEntries, Message, RequestVote};
 use raft_core::replica::Consistency;
 use raft_core::types::{Incarnation, NodeId};
 
-use crate::api::protocol::percent::{self, Plus};
-use crate::api::value::{self, BytesAs};
 use crate::node::transport;
 use crate::server::endpoints::router::{self, RouteMatch};
 use crate::server::endpoints::{accept_peer, raft_rpc};

@@ -9,13 +9,13 @@ use raft_core::consensus::{InvalidTiming, Timing};
 use raft_core::replica::SnapshotEvery;
 use raft_core::types::{InvalidNodeId, NodeId};
 
-pub use crate::network::address::documented_cluster;
-use crate::network::address::{self, InvalidAddress, is_host_name, is_ipv6};
-pub use crate::network::tls::{Tls, TlsMode};
 pub use crate::settings::access::{Access, AccessMode, AllowedOrigins};
 use crate::settings::features;
 pub use crate::settings::limits::Limits;
-use crate::system::text::without_secrets;
+pub use raft_common::network::address::documented_cluster;
+use raft_common::network::address::{self, InvalidAddress, is_host_name, is_ipv6};
+pub use raft_common::network::tls::{Tls, TlsMode};
+use raft_common::system::text::without_secrets;
 
 /// The highest [`Config::max_value_bytes`].
 pub const MAX_VALUE_BYTES: usize = 8 << 20;

@@ -1,9 +1,9 @@
 //! The settings of a node that [`Config`](super::config::Config) lacks, because it cannot gain fields.
 
+use raft_common::network::tls::IdentityRules;
 use raft_core::types::{Level, NodeId};
 
 use super::config::{Config, split_address};
-use crate::network::tls::IdentityRules;
 
 /// Further settings of a node, for a [`NodeBuilder`](super::NodeBuilder). All are off by default.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -4,8 +4,8 @@ use std::convert::Infallible;
 use std::path::PathBuf;
 
 use clap::Args;
+use raft_common::system::text::{trim_setting, variable};
 use raft_node::client::{ClientTls, Credentials, Token};
-use raft_node::text::{trim_setting, variable};
 
 use crate::failure::Failure;
 use crate::path_expansion;

@@ -2,8 +2,8 @@
 
 use std::collections::HashSet;
 
+use raft_common::api::rows::push_key;
 use raft_node::FailureCode;
-use raft_node::rows::push_key;
 use raft_node::store::{self, IntoKeys, Op, OperationResult, Range, Revision, Store, Txn};
 use serde_json::json;
 

@@ -2,8 +2,8 @@
 
 use std::borrow::Cow;
 
+use raft_common::system::text::{has_command, has_whitespace};
 use raft_node::core::describe::is_command;
-use raft_node::text::{has_command, has_whitespace};
 use raft_node::value::string_to_json;
 
 /// Returns a key for a line of its own. It is a JSON string if the line could be misread otherwise.

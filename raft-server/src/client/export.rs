@@ -4,11 +4,11 @@ use std::collections::HashMap;
 use std::io::IsTerminal as _;
 use std::path::Path;
 
+use raft_common::api::rows::{push_key, push_number};
+use raft_common::api::value::{BytesAs, push_json};
 use raft_node::FailureCode;
 use raft_node::offline::read_backup_keys;
-use raft_node::rows::{push_key, push_number};
 use raft_node::store::{self, KeyValue, Keys, LeaseId, Range, Store};
-use raft_node::value::{BytesAs, push_json};
 
 use super::args::RevisionArg;
 use super::format;

@@ -4,6 +4,8 @@ use std::fmt::{Display, Write as _};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use raft_common::api::rows::{push_key, push_row, push_written};
+use raft_common::api::value::{BytesAs, string_from_json, to_json};
 use raft_node::client::{
     Changed, ClientError, ClusterStatus, Explanation, Item, Members, NodeView, Observations, Snapshot,
     Status, Transferred, Value, Verdict, Written,
@@ -11,8 +13,6 @@ use raft_node::client::{
 use raft_node::core::types::Level;
 use raft_node::kv::{KeyValue, WrittenKey};
 use raft_node::machine::Bytes;
-use raft_node::rows::{push_key, push_row, push_written};
-use raft_node::value::{BytesAs, string_from_json, to_json};
 use serde_json::json;
 use serde_json::value::RawValue;
 

@@ -71,7 +71,8 @@ pub(super) fn read_document(file: &Path) -> Result<String, Failure> {
             "{name} has more than {MAX_INPUT_BYTES} bytes: no node accepts that"
         )));
     }
-    let text = raft_node::text::decode(&data).map_err(|error| Failure::usage(format!("{name} {error}")))?;
+    let text = raft_common::system::text::decode(&data)
+        .map_err(|error| Failure::usage(format!("{name} {error}")))?;
     Ok(text.into_owned())
 }
 

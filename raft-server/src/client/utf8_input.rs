@@ -2,7 +2,7 @@
 
 use std::io::{self, BufRead, BufReader, Cursor, ErrorKind, Read};
 
-use raft_node::text::{HEAD, NotText, encoding};
+use raft_common::system::text::{HEAD, NotText, encoding};
 
 /// How much UTF-16 is read at once.
 const CHUNK_BYTES: usize = 64 << 10;
@@ -18,7 +18,7 @@ pub(super) fn open(mut from: impl Read + Send + 'static) -> io::Result<Box<dyn B
     let mut head = Vec::new();
     BufReader::with_capacity(1, &mut from).take(HEAD as u64).read_until(b'\n', &mut head)?;
     let (encoding, mark) = encoding(&head);
-    if encoding == raft_node::text::UTF_8 {
+    if encoding == raft_common::system::text::UTF_8 {
         let rest = Cursor::new(head[mark..].to_vec());
         return Ok(Box::new(BufReader::new(rest.chain(from))));
     }

@@ -5,9 +5,9 @@ use std::borrow::Cow;
 use std::ffi::OsString;
 use std::fmt;
 
+pub(super) use raft_common::api::value::resembles_bytes;
+use raft_common::system::text;
 use raft_node::store::Value;
-use raft_node::text;
-pub(super) use raft_node::value::resembles_bytes;
 use raft_node::value::string_to_json;
 use serde_json::value::RawValue;
 

@@ -14,10 +14,10 @@ use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::time::Duration;
 
+use raft_common::system::text::variable;
 use raft_node::client::Credentials;
 use raft_node::core::types::NodeId;
 use raft_node::dashboard::StandaloneDashboard;
-use raft_node::text::variable;
 use tokio::sync::watch;
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::{sleep, timeout};

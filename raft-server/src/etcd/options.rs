@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 
+use raft_common::system::text::trim_setting;
 use raft_node::settings::switch;
-use raft_node::text::trim_setting;
 
 use crate::settings::etcd_flags::{EtcdFlag, Handling, split_flag};
 use crate::settings::is_kubernetes_variable;

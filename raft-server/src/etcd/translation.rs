@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
+use raft_common::system::text::variable;
 use raft_node::ServerOptions;
 use raft_node::config::{MAX_VALUE_BYTES, Storage, TlsMode, is_loopback, split_address};
 use raft_node::core::types::NodeId;
-use raft_node::text::variable;
 use raft_platform::net::has_dual_stack;
 
 use super::options::{EtcdOptions, OptionValue};

@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
+use raft_common::system::text::{may_be_secret, trim_setting};
 use raft_node::core::types::NodeId;
-use raft_node::text::{may_be_secret, trim_setting};
 
 use super::etcd_flags::etcd_setting;
 use super::layers::{RawValues, SettingsError};

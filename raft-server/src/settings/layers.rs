@@ -5,7 +5,7 @@ use std::ffi::OsString;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use raft_node::text::{self, shown, trim_setting};
+use raft_common::system::text::{self, shown, trim_setting};
 
 use super::file::read_file;
 use super::{CONFIG, SETTINGS};

@@ -55,6 +55,15 @@ fn nothing_that_ships_can_be_fuzzed_from_within() {
     }
 }
 
+#[test]
+fn nothing_that_ships_has_the_clock_and_the_hosts_of_tests() {
+    for build in SHIPPED_BUILDS {
+        for line in features_of("raft-common", build) {
+            assert!(!line.contains("features: testing"), "{build:?} builds {line}");
+        }
+    }
+}
+
 /// With these features, all runtimes share a socket pair, which a forked child may have closed.
 #[cfg(unix)]
 #[test]

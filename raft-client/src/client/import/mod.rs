@@ -13,8 +13,9 @@ mod target;
 
 use std::time::Duration;
 
+use raft_common::api::protocol::ErrorCause;
+
 use super::{Client, ClientError, ClientTls};
-use crate::api::protocol::ErrorCause;
 use copier::Copier;
 use leases::LeaseCopier;
 use source::Source;

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use http_body_util::BodyExt as _;
 use hyper::Method;
 use hyper::header::{AUTHORIZATION, HeaderMap, HeaderValue};
+use raft_common::network::tls::{Connector, TlsAdvice};
 use raft_core::kv::Keys;
 use raft_etcd::Error;
 use raft_etcd::json::{self, Json};
@@ -21,7 +22,6 @@ use tokio::time::{Instant, sleep, timeout_at};
 use super::{Import, ImportError};
 use crate::client::api_request::{ApiRequest, Idempotency};
 use crate::client::connection::{Endpoint, JSON, StreamedBody, TransportError};
-use crate::network::tls::{Connector, TlsAdvice};
 
 pub(super) const RANGE: &str = "/v3/kv/range";
 

@@ -33,7 +33,7 @@ async fn a_proxy_may_add_as_many_headers_to_an_upgrade_as_to_other_responses() {
         let (mut proxy, _) = listener.accept().await.unwrap();
         let response = format!("HTTP/1.1 200 OK\r\n{}\r\n", "a: b\r\n".repeat(count));
         proxy.write_all(response.as_bytes()).await.unwrap();
-        let mut stream = crate::network::tls::Stream::Plain(stream);
+        let mut stream = raft_common::network::tls::Stream::Plain(stream);
         let status = upgrade::request_upgrade(&mut stream, "/", "x", "host", None).await;
         assert_eq!(status.ok(), (count <= 100).then_some(200));
     }

@@ -1,7 +1,8 @@
 //! Endpoints that do not respond.
 
+use raft_common::network::test_hosts::silent;
+
 use super::*;
-use crate::network::sockets::tests::silent;
 
 #[tokio::test]
 async fn a_silent_name_server_is_named() {

@@ -184,7 +184,7 @@ async fn a_watch_whose_calls_are_cancelled_leaves_a_silent_node() {
     while tokio::time::timeout(tick, watcher.next()).await.is_err() {
         assert!(began.elapsed() < Duration::from_secs(30), "the watch stays on the silent node");
     }
-    assert!(began.elapsed() > crate::api::protocol::WATCH_HEARTBEAT_INTERVAL);
+    assert!(began.elapsed() > raft_common::api::protocol::WATCH_HEARTBEAT_INTERVAL);
     assert_eq!((watcher.revision().0, server.seen().len()), (5, 2));
 }
 

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use raft_common::api::value::{from_json, resembles_bytes};
 use raft_core::kv::{Key, MAX_TTL};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
-use crate::api::value::{from_json, resembles_bytes};
 use crate::store::{LeaseId, Op, Value};
 
 const EXAMPLE: &str = r#"{"key":"a","value":1}"#;

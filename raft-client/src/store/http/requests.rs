@@ -2,14 +2,14 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use raft_common::api::rows::push_key;
+use raft_common::api::value::{BytesAs, InvalidJson, push_json};
 use raft_core::kv::{
     Attach, Comparison, Condition, Keys, ListingContent, Operand, Operation, Set, Transaction, Value,
 };
 use serde::Serialize;
 use serde_json::value::RawValue;
 
-use crate::api::rows::push_key;
-use crate::api::value::{BytesAs, InvalidJson, push_json};
 use crate::client::{encoded, selection};
 use crate::failure::Failure;
 use crate::store::backend::PageRequest;

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 
 use bytes::Bytes;
+use raft_common::api::rows::Row;
+use raft_common::api::value;
 use raft_core::kv::{Operation, Page, Set, Transaction, TransactionResult};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
-use crate::api::rows::Row;
-use crate::api::value;
 use crate::failure::{Failure, FailureCode};
 use crate::store::{KeyValue, LeaseInfo, OperationResult, Revision, Value};
 

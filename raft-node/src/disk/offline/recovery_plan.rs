@@ -6,6 +6,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
+use raft_common::system::unix_micros;
 use raft_core::access::revision_bump_after_loss;
 use raft_core::consensus::Configuration;
 use raft_core::disk::SnapshotFile;
@@ -25,7 +26,6 @@ use crate::disk::atomic_replace::{
     FileSystem, clear_staging_dir, commit, complete, is_committed, staged_identity,
 };
 use crate::disk::file_names::is_log_file;
-use crate::system::unix_micros;
 
 /// A member whose data directory still exists.
 #[derive(Clone, Debug)]

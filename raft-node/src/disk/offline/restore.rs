@@ -4,6 +4,7 @@ use std::fs::{self, File};
 use std::io::{Cursor, Read};
 use std::path::{Path, PathBuf};
 
+use raft_common::system::unix_micros;
 use raft_core::consensus::Configuration;
 use raft_core::disk::SnapshotFile;
 use raft_core::kv::RevisionTarget;
@@ -20,7 +21,6 @@ use super::snapshot_copy::{CopyError, SnapshotReader};
 use crate::disk::DataDir;
 use crate::disk::atomic_replace::clear_staging_dir;
 use crate::disk::file_names::is_log_file;
-use crate::system::unix_micros;
 
 /// The result of restoring a backup.
 #[derive(Clone, Debug)]

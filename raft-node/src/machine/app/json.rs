@@ -3,8 +3,8 @@
 use std::fmt;
 
 use bytes::Bytes;
-use raft_client::api::encoding_check::{EncodingCheck, Format};
-use raft_client::api::floats::read_exactly;
+use raft_common::api::encoding_check::{EncodingCheck, Format};
+use raft_common::api::floats::read_exactly;
 use serde::Serialize;
 use serde::de::{DeserializeOwned, Deserializer as _, MapAccess, Visitor};
 use serde_json::value::RawValue;

@@ -11,8 +11,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use raft_client::api::encoding_check::{EncodingCheck, Format};
-use raft_client::api::floats::read_exactly;
+use raft_common::api::encoding_check::{EncodingCheck, Format};
+use raft_common::api::floats::read_exactly;
 use raft_core::state_machine::{Committed, RestoreError, StateMachine};
 use raft_core::types::Level;
 use serde::Serialize;

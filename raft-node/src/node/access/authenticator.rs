@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use hyper::header::{AUTHORIZATION, HeaderValue};
 use hyper::http::request::Parts;
+use raft_common::network::tls;
 use raft_core::access::Tokens;
 use raft_core::types::NodeId;
 use raft_fork::sync::RwLock;
@@ -12,7 +13,6 @@ use raft_fork::sync::RwLock;
 use super::{Caller, NodeTokens, TokenOwner, constant_time_eq, hash};
 use crate::api::error::StartError;
 use crate::client::Token;
-use crate::network::tls;
 use crate::settings::access::Access;
 
 /// A node's authentication state.

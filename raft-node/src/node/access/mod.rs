@@ -16,13 +16,13 @@ pub(crate) use node_tokens::NodeTokens;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use raft_common::api::protocol::ErrorCause::{NoToken, UnknownCommonName};
+use raft_common::system::text::TOKEN_BYTES;
 use raft_core::access::TokenRole;
 use ring::digest::{SHA256, digest};
 use subtle::ConstantTimeEq as _;
 
 use crate::api::error::RequestError;
-use crate::api::protocol::ErrorCause::{NoToken, UnknownCommonName};
-use crate::system::text::TOKEN_BYTES;
 
 /// What a caller needs. By default, only operators may use an endpoint.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

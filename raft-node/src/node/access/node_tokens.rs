@@ -7,13 +7,13 @@
 use std::path::Path;
 
 use hyper::header::HeaderValue;
+use raft_common::system::text::{self, is_created_token, trim_setting};
 use raft_core::types::NodeId;
 use ring::hmac::{HMAC_SHA256, Key, sign, verify};
 
 use super::{constant_time_eq, hash};
 use crate::api::error::StartError;
 use crate::client::Token;
-use crate::system::text::{self, is_created_token, trim_setting};
 
 /// The scheme of the code in the header `Authorization`.
 const SCHEME: &str = "Raft ";

@@ -1,9 +1,9 @@
 //! Reasons that concern this node's certificate.
 
+use raft_common::network::tls::Acceptor;
 use raft_core::types::NodeId;
 
 use super::Reason;
-use crate::network::tls::Acceptor;
 
 const ADVICE: &str =
     "Replace the files, for example with raft-server certs. The node reads them without a restart.";

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use raft_common::network::tls::Connector;
 use raft_core::consensus::PeerRoute;
 use raft_core::types::{Incarnation, NodeId};
 use tokio::sync::{mpsc, watch};
@@ -13,7 +14,6 @@ use super::dial::{LocalIdentity, PeerDialer};
 use super::link_state::LinkStates;
 use super::outage_log::OutageLog;
 use super::outgoing::OutgoingQueues;
-use crate::network::tls::Connector;
 use crate::node::access::NodeTokens;
 use crate::node::inbox::Input;
 use crate::settings::config::Config;

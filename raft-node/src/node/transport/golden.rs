@@ -16,6 +16,7 @@ use std::fmt::Write as _;
 use bytes::BytesMut;
 use hyper::HeaderMap;
 use hyper::header::{HeaderName, HeaderValue};
+use raft_common::network::tls::Connector;
 use raft_core::message::Message;
 use raft_core::types::Level;
 use tokio::sync::{mpsc, watch};
@@ -26,7 +27,6 @@ use super::dial::{LocalIdentity, PeerDialer};
 use super::link_state::LinkStates;
 use super::outage_log::OutageLog;
 use super::{frame, header};
-use crate::network::tls::Connector;
 use crate::server::endpoints::accept_peer;
 use crate::settings::config::Config;
 

@@ -8,13 +8,13 @@ use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
 use bytes::Bytes;
+use raft_common::system::unix_micros;
 use raft_core::event_history::{HistoryRecord, MetricsSample, Report};
 use raft_fork::sync::Mutex;
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 
 use super::cluster_state::{self, Frame, MemberView};
-use crate::system::unix_micros;
 
 /// The fields that change although nothing happens.
 const CLOCK_FIELDS: [&str; 4] = ["now_us", "age_ms", "uptime_ms", "last_contact_ms"];

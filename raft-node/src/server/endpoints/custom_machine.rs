@@ -5,15 +5,15 @@ use std::borrow::Cow;
 
 use bytes::Bytes;
 use hyper::header::HeaderValue;
+use raft_common::api::protocol::{OBJECT_HALTED, OBJECT_HEALING, RAFT_REVISION};
+use raft_common::api::rows::push_number;
+use raft_common::api::value::{BytesAs, push_json};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
 use super::dispatch::RequestContext;
 use super::store::write_options;
 use crate::api::error::RequestError;
-use crate::api::protocol::{OBJECT_HALTED, OBJECT_HEALING, RAFT_REVISION};
-use crate::api::rows::push_number;
-use crate::api::value::{BytesAs, push_json};
 use crate::node::{Applied, Value};
 use crate::server::http::input::MediaType;
 use crate::server::http::json::any_value;

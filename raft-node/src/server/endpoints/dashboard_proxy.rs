@@ -6,6 +6,9 @@ use std::time::Duration;
 use hyper::header::{CONTENT_TYPE, ETAG, HeaderMap, HeaderName, HeaderValue, IF_MATCH, IF_NONE_MATCH};
 use hyper::http::request::Parts;
 use hyper::{Method, StatusCode};
+use raft_common::api::protocol::{
+    IDEMPOTENCY_ANSWERED_BELOW, IDEMPOTENCY_KEY, IDEMPOTENCY_SEQUENCE, RAFT_REVISION,
+};
 use tokio::sync::mpsc;
 use tokio::sync::watch::Receiver;
 
@@ -13,9 +16,6 @@ use super::route::{Route, RouteFlag, RouteHandler};
 use super::router::{self, RouteMatch};
 use crate::api::error::StartError;
 use crate::api::error_class::COMMAND_DIFFERS;
-use crate::api::protocol::{
-    IDEMPOTENCY_ANSWERED_BELOW, IDEMPOTENCY_KEY, IDEMPOTENCY_SEQUENCE, RAFT_REVISION,
-};
 use crate::client::{ApiResponse, Client, ClientError, ProxyRequest};
 use crate::server::dashboard::{
     Dashboard, DashboardError, DashboardResource, MemberSource, PageSecret, StandaloneDashboard,

@@ -8,6 +8,9 @@ use bytes::Bytes;
 use hyper::header::HeaderValue;
 use hyper::http::request::Parts;
 use hyper::{HeaderMap, Method, Request, StatusCode, Version};
+use raft_common::api::protocol::frames::CallHead;
+use raft_common::network::tls;
+use raft_common::system::text;
 use raft_core::types::NodeId;
 use tokio::sync::watch::Receiver;
 
@@ -18,8 +21,6 @@ use super::route::{JsonHandler, Route, RouteFlag, RouteHandler};
 use super::router::{self, RouteMatch};
 use super::routes::ROUTES;
 use super::{accept_peer, store};
-use crate::api::protocol::frames::CallHead;
-use crate::network::tls;
 use crate::node::access::Credentials;
 use crate::node::{Key, Node, SessionStep};
 use crate::server::dashboard::{self, Dashboard, MemberSource};
@@ -36,7 +37,6 @@ use crate::server::http::route_metrics;
 use crate::server::http::timeouts::ConnectionState;
 use crate::server::memory_budget::{MemoryBudgets, Reservation};
 use crate::settings::features;
-use crate::system::text;
 
 /// Everything that handlers need.
 pub(super) struct Api {

@@ -6,15 +6,15 @@ use std::time::Duration;
 use bytes::Bytes;
 use hyper::StatusCode;
 use hyper::header::HeaderValue;
+use raft_common::api::protocol::frames::{CallHead, Step};
+use raft_common::api::protocol::percent::{self, Plus};
+use raft_common::api::protocol::{ErrorCause, MAX_TIMEOUT_MS};
 use tokio::time::Instant;
 
 use super::dispatch::{Api, as_utf8};
 use super::route::{Route, RouteHandler};
 use super::routes::ROUTES;
 use super::store::{raw, read, render_set};
-use crate::api::protocol::frames::{CallHead, Step};
-use crate::api::protocol::percent::{self, Plus};
-use crate::api::protocol::{ErrorCause, MAX_TIMEOUT_MS};
 use crate::node::access::Credentials;
 use crate::node::{ClientId, Consistency, Item, Key, ReadOptions, Sequence, SessionStep, WriteOptions};
 use crate::server::http::handler::CallResponse;

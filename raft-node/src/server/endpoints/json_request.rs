@@ -3,10 +3,10 @@
 use std::borrow::Cow;
 
 use bytes::Bytes;
+use raft_common::api::protocol::percent::{self, Plus};
 use serde::{Deserialize, Serialize};
 
 use crate::api::error::RequestError;
-use crate::api::protocol::percent::{self, Plus};
 use crate::node::{Node, SessionStep, WriteOptions};
 use crate::server::http::json;
 use crate::server::http::query::{Param, Query};

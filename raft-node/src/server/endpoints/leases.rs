@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raft_client::leases::MAX_BATCH;
+use raft_common::api::protocol::MAX_LEASES_PER_PAGE;
+use raft_common::api::value::{BytesAs, to_json};
 use raft_core::kv::{LeaseId, LeaseInfo, Refusal};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
@@ -11,8 +13,6 @@ use utoipa::ToSchema;
 
 use super::json_request::{JsonRequest, JsonResult, document};
 use crate::api::error::RequestError;
-use crate::api::protocol::MAX_LEASES_PER_PAGE;
-use crate::api::value::{BytesAs, to_json};
 use crate::node::Value;
 use crate::server::http::json::{WholeNumber, maybe_whole, whole};
 use crate::server::store_json::{lease_id, wrong};
@@ -92,7 +92,7 @@ pub(super) struct Leases {
 /// Reads the lease in a path.
 fn named(text: &str) -> Result<LeaseId, RequestError> {
     let detail = |reason| wrong(format!("{text:?} in the path is no lease: {reason}"));
-    crate::system::text::lease_id(text).map_err(detail).and_then(lease_id)
+    raft_common::system::text::lease_id(text).map_err(detail).and_then(lease_id)
 }
 
 /// `POST /api/leases`.

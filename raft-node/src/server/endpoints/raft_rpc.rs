@@ -1,6 +1,7 @@
 //! RequestVote and AppendEntries as JSON, with the fields of the paper (Figure 2).
 
 use bytes::Bytes;
+use raft_common::api::value::present;
 use raft_core::entry::{Command, Entry, Payload};
 use raft_core::kv;
 use raft_core::message::{AppendEntries, RequestVote, Round};
@@ -13,7 +14,6 @@ use super::administration::node_id;
 use super::dispatch::RequestContext;
 use super::json_request::document;
 use super::openapi::schemas::LogOperation;
-use crate::api::value::present;
 use crate::server::http::input;
 use crate::server::http::json::{WholeNumber, parse};
 use crate::server::http::problem::Problem;

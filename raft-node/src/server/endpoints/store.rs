@@ -5,14 +5,14 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use hyper::StatusCode;
 use hyper::header::{ETAG, HeaderValue, X_CONTENT_TYPE_OPTIONS};
+use raft_common::api::protocol::{ErrorCause, RAFT_REVISION};
+use raft_common::api::rows::{push_number, push_written};
+use raft_common::api::value::{BytesAs, push_json, push_string};
 use raft_core::kv::{Attach, Operation, Set};
 use raft_core::types::LogIndex;
 use serde::de::IgnoredAny;
 
 use super::dispatch::{Api, RequestContext};
-use crate::api::protocol::{ErrorCause, RAFT_REVISION};
-use crate::api::rows::{push_number, push_written};
-use crate::api::value::{BytesAs, push_json, push_string};
 use crate::node::{
     Consistency, Deleted, Item, Key, ListRequest, Node, ReadOptions, ShortRead, Value, WriteOptions, Written,
 };

@@ -6,6 +6,8 @@ use std::time::{Duration, Instant};
 
 use hyper::header::{HeaderMap, HeaderValue};
 use hyper::http::request::Parts;
+use raft_common::network::tls;
+use raft_common::system::threads::unblocked;
 use raft_core::kv::{self, Changes, Keys, ListingContent, OperationResult};
 use raft_core::types::{Level, LogIndex};
 use raft_etcd::{Backend, Code, Error, MemberIdentity};
@@ -19,12 +21,10 @@ use super::service::Service;
 use crate::api::disconnect::{DisconnectFlag, check_client};
 use crate::api::error::RequestError;
 use crate::client::session::NoRandomNumbers;
-use crate::network::tls;
 use crate::node::access::{Credentials, RequiredAccess};
 use crate::node::numbered_writes::{NumberedWrite, NumberedWriteError};
 use crate::node::{Consistency, Leadership, Node, ReadOptions, WriteOptions};
 use crate::server::memory_budget::{LISTING_BYTES, Reservation, SMALL_BODY_BYTES};
-use crate::system::threads::unblocked;
 
 /// How long a call that can do without a leader, or is to fail without one, waits for an election to end.
 pub(super) const ELECTION_WAIT: Duration = Duration::from_secs(1);

@@ -4,12 +4,12 @@
 //! unknown gets one of etcd's timeouts.
 
 use raft_client::FailureCode;
+use raft_common::api::protocol::ErrorCause;
 use raft_core::consensus::ChangeRefused;
 use raft_core::replica::TaskRefused;
 use raft_etcd::{Code, Error};
 
 use crate::api::error::RequestError;
-use crate::api::protocol::ErrorCause;
 use crate::server::http::problem::{self, Problem};
 use crate::server::memory_budget::MemoryError;
 

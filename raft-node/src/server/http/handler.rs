@@ -6,14 +6,14 @@ use bytes::Bytes;
 use hyper::header::{CACHE_CONTROL, CONNECTION, CONTENT_TYPE, EXPECT, HOST, HeaderMap, HeaderValue, UPGRADE};
 use hyper::http::request::Parts;
 use hyper::{Method, StatusCode, Version};
+use raft_common::api::protocol::RAFT_REVISION;
+use raft_common::api::protocol::frames::CallHead;
+use raft_common::network::tls::Caller;
 
 use super::body::{self, IncomingBody, RequestBody};
 use super::problem::Problem;
 use super::response::{Body, Response};
 use super::timeouts::ConnectionState;
-use crate::api::protocol::RAFT_REVISION;
-use crate::api::protocol::frames::CallHead;
-use crate::network::tls::Caller;
 
 /// The future of a call. It is boxed, because it moves several times before its first poll.
 pub(crate) type CallFuture<'a> = Pin<Box<dyn Future<Output = CallResponse> + Send + 'a>>;

@@ -8,6 +8,8 @@ use hyper::header::{
     CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE, HeaderName, IF_MATCH, IF_NONE_MATCH,
     TRANSFER_ENCODING,
 };
+use raft_common::api::protocol::{IDEMPOTENCY_ANSWERED_BELOW, IDEMPOTENCY_KEY, IDEMPOTENCY_SEQUENCE};
+use raft_common::api::value::{self, InvalidJson};
 use raft_core::kv::{Comparison, Condition, Keys, Operand};
 use serde::Deserialize;
 use serde_json::value::RawValue;
@@ -16,8 +18,6 @@ use utoipa::ToSchema;
 use super::body::RequestBody;
 use super::json::{any_value, parse};
 use super::problem::{Code, ENCODED, Problem};
-use crate::api::protocol::{IDEMPOTENCY_ANSWERED_BELOW, IDEMPOTENCY_KEY, IDEMPOTENCY_SEQUENCE};
-use crate::api::value::{self, InvalidJson};
 use crate::node::{ClientId, Key, Sequence, SessionStep, Value};
 
 #[derive(Deserialize)]

@@ -6,13 +6,13 @@ use bytes::Bytes;
 use hyper::StatusCode;
 use hyper::header::{ACCEPT_ENCODING, ALLOW, CONTENT_TYPE, HeaderValue, RETRY_AFTER, WWW_AUTHENTICATE};
 use raft_client::FailureCode;
+use raft_common::api::protocol::PROBLEM_TYPE;
 use serde::Serialize;
 use serde_json::value::RawValue;
 
 use super::response::{Body, Response};
 use crate::api::error::RequestError;
 use crate::api::error_class::{COMMAND_DIFFERS, ErrorClass};
-use crate::api::protocol::PROBLEM_TYPE;
 use crate::record::RecordingError;
 use crate::server::memory_budget::MemoryError;
 

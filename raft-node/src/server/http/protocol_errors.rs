@@ -3,11 +3,11 @@
 //! hyper answers invalid HTTP with a status only, and does not know about the time limits.
 
 use hyper::StatusCode;
+use raft_common::api::protocol::ErrorCause;
 
 use super::problem::{Code, PROBLEM_JSON, Problem};
 use super::request_limits::{RequestLimits, RequestPart};
 use super::timeouts::BODY_IDLE_TIMEOUT;
-use crate::api::protocol::ErrorCause;
 
 /// hyper's limit, which also applies to HTTP/2.
 pub(super) const MAX_HEADERS: usize = 100;

@@ -3,12 +3,12 @@
 use std::borrow::Cow;
 use std::time::Duration;
 
+use raft_common::api::protocol::percent::{self, Plus};
+use raft_common::api::protocol::{MAX_LONG_TIMEOUT_MS, MAX_TIMEOUT_MS};
+use raft_common::api::value::BytesAs;
 use raft_core::types::LogIndex;
 
 use super::problem::Problem;
-use crate::api::protocol::percent::{self, Plus};
-use crate::api::protocol::{MAX_LONG_TIMEOUT_MS, MAX_TIMEOUT_MS};
-use crate::api::value::BytesAs;
 use crate::node::Consistency;
 
 /// A query parameter.

@@ -8,11 +8,11 @@ use bytes::Bytes;
 use futures_util::Stream;
 use hyper::body::{Body as HttpBody, Frame, SizeHint};
 use hyper::header::{CONNECTION, CONTENT_DISPOSITION, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
+use raft_common::api::rows::push_number;
 use tokio::sync::mpsc;
 
 use super::segments::Segments;
 use super::timeouts::ConnectionState;
-use crate::api::rows::push_number;
 use crate::server::memory_budget::Reservation;
 
 /// How many bytes of a body hyper gets at once. It copies them, and asks for more once most are sent.

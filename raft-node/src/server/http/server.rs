@@ -14,6 +14,8 @@ use hyper::body::Incoming;
 use hyper::header::DATE;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
+use raft_common::network::sockets;
+use raft_common::network::tls::{Accepted, Acceptor, Caller, Stream};
 use raft_fork::sync::Mutex;
 use raft_platform::net::{limit_unsent, set_keepalive};
 use socket2::SockRef;
@@ -32,8 +34,6 @@ use super::timeouts::{
     ConnectionState, ConnectionTimer, FIRST_BYTE_TIMEOUT, SHUTDOWN_GRACE, TimerAction, TrackedSocket,
 };
 use super::{date, http2, protocol_errors, request_limits};
-use crate::network::sockets;
-use crate::network::tls::{Accepted, Acceptor, Caller, Stream};
 
 /// The size of the read buffer of a connection.
 const READ_BUFFER: usize = 64 << 10;

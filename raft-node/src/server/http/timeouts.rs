@@ -13,6 +13,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use hyper::rt::{Read, ReadBufCursor, Write};
 use hyper_util::rt::TokioIo;
+use raft_common::network::tls::Stream;
 use raft_fork::sync::Mutex;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, ReadBuf};
 use tokio::time::{Instant, Sleep};
@@ -20,7 +21,6 @@ use tokio::time::{Instant, Sleep};
 use super::protocol_errors;
 use super::request_limits::{RequestLimits, RequestPart};
 use crate::api::disconnect::DisconnectFlag;
-use crate::network::tls::Stream;
 
 /// How long a new connection may take to send its first byte.
 pub(super) const FIRST_BYTE_TIMEOUT: Duration = Duration::from_secs(10);

@@ -1,9 +1,9 @@
 //! The fields that several operations share, and those of conditions.
 
+use raft_common::api::protocol::MAX_LEASE;
 use raft_core::kv::MAX_TTL;
 
 use super::object_schema::{Field, Kind, ObjectSchema};
-use crate::api::protocol::MAX_LEASE;
 
 pub(super) const fn field(name: &'static str, kind: Kind, about: &'static str) -> Field {
     Field { name, kind, about }

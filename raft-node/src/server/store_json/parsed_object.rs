@@ -5,14 +5,14 @@ use std::fmt;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use raft_common::api::protocol::MAX_LEASE;
+use raft_common::api::value;
 use raft_core::kv::{Key, Keys, LeaseId, Value};
 use serde_json::value::RawValue;
 
 use super::fields::{KEY, KEY_BASE64, SELECTION};
 use super::object_schema::Item;
 use crate::api::error::RequestError;
-use crate::api::protocol::MAX_LEASE;
-use crate::api::value;
 
 /// An object of a request. Its methods return `None` for a field that is missing or null.
 #[derive(Clone, Copy)]

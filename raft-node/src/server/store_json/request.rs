@@ -1,6 +1,7 @@
 //! Reads transactions, and writes with conditions.
 
 use bytes::Bytes;
+use raft_common::api::value;
 use raft_core::kv::{
     Block, Comparison, Condition, Effect, Keys, Listing, Operand, Operation, Set, Transaction,
 };
@@ -12,7 +13,6 @@ use super::object_schema::{Field, Item, Kind, ObjectSchema};
 use super::operations::{OPERATIONS, OperationSpec};
 use super::parsed_object::{ParsedObject, wrong};
 use crate::api::error::RequestError;
-use crate::api::value;
 use crate::server::http::json;
 
 /// How deep transactions may be nested.

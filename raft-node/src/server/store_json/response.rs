@@ -8,8 +8,8 @@ use raft_core::kv::{KeyValue, Keys, OperationResult, Page, TransactionResult};
 use raft_core::types::LogIndex;
 use serde::Serialize;
 
-use crate::api::rows::{push_key, push_key_as, push_row, push_written};
-use crate::api::value::BytesAs;
+use raft_common::api::rows::{push_key, push_key_as, push_row, push_written};
+use raft_common::api::value::BytesAs;
 
 /// A JSON document that is being written. Values are copied as they are stored, which serde cannot do without
 /// parsing them again.

@@ -1,5 +1,6 @@
 //! Describes the parameters, bodies and errors of each endpoint.
 
+use raft_common::api::protocol::{MAX_LEASE, MAX_LONG_TIMEOUT_MS, MAX_TIMEOUT_MS};
 use utoipa::openapi::path::{Operation, OperationBuilder, Parameter, ParameterBuilder, ParameterIn};
 use utoipa::openapi::request_body::RequestBodyBuilder;
 use utoipa::openapi::schema::{KnownFormat, ObjectBuilder, SchemaFormat, SchemaType, Type};
@@ -7,7 +8,6 @@ use utoipa::openapi::security::SecurityRequirement;
 use utoipa::openapi::{self, HeaderBuilder, Required, ResponseBuilder};
 
 use super::{TOKEN, field_constraints, schemas};
-use crate::api::protocol::{MAX_LEASE, MAX_LONG_TIMEOUT_MS, MAX_TIMEOUT_MS};
 use crate::node::Key;
 use crate::node::access::RequiredAccess;
 use crate::server::endpoints::route::{BYTES, Content, JSON, Route, RouteFlag, RouteHandler, Schemas, refer};

@@ -5,9 +5,10 @@ mod scan;
 
 use std::collections::BTreeSet;
 
-use raft_client::api::job_queue::{
+use raft_common::api::job_queue::{
     FAILED, ID_DIGITS, ID_START, ITEMS, LAST, is_failed_job, resolve_failed_job, split_key,
 };
+use raft_common::api::value::{BytesAs, to_json};
 use raft_core::kv::{Excerpt, Keys, Listing, ListingContent};
 use raft_core::types::LogIndex;
 use serde::{Deserialize, Serialize};
@@ -15,7 +16,6 @@ use utoipa::ToSchema;
 
 use super::json_request::{JsonRequest, JsonResult, document};
 use crate::api::error::RequestError;
-use crate::api::value::{BytesAs, to_json};
 use crate::server::http::query::JobState;
 use crate::server::store_json;
 use previews::{FailedTask, Job, RESULT_PREFIX, parse};

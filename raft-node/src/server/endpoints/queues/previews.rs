@@ -1,6 +1,7 @@
 //! Describes jobs, and the results of failed Celery tasks, in a bounded size.
 
-use raft_client::api::job_queue::{ERRORS, FAILED};
+use raft_common::api::job_queue::{ERRORS, FAILED};
+use raft_common::api::value::{BytesAs, to_json};
 use raft_core::kv::Value;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -9,7 +10,6 @@ use utoipa::ToSchema;
 
 use super::scan::Reader;
 use crate::api::error::RequestError;
-use crate::api::value::{BytesAs, to_json};
 
 const MAX_CHARACTERS: usize = 1000;
 const MAX_TRACEBACK_BYTES: usize = 8192;

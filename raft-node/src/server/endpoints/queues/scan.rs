@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 
-use raft_client::api::job_queue::{CLAIMS, DELAYED, ITEMS};
+use raft_common::api::job_queue::{CLAIMS, DELAYED, ITEMS};
 use raft_core::kv::{Excerpt, Key, Keys, Listing, ListingContent, Store, Value};
 
 use crate::api::error::RequestError;

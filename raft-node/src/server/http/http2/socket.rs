@@ -9,12 +9,12 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use bytes::{Buf as _, Bytes, BytesMut};
+use raft_common::network::tls::Stream;
 use raft_fork::sync::Mutex;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
 use tokio::time::{Sleep, sleep};
 
 use super::authority;
-use crate::network::tls::Stream;
 use crate::server::http::timeouts::ConnectionState;
 
 /// The minimum size of a read. It grows while reads fill the buffer.

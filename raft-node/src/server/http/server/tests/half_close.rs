@@ -1,7 +1,8 @@
 //! Clients that end: those that still want their responses, and those that are gone.
 
+use raft_common::api::protocol::frames::{self, CallHead};
+
 use super::*;
-use crate::api::protocol::frames::{self, CallHead};
 
 #[tokio::test]
 async fn a_half_closed_connection_gets_all_responses() {

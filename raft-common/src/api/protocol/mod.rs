@@ -1,0 +1,77 @@
+//! The protocol's constants: headers, limits, and messages that clients match.
+
+mod error_cause;
+pub mod frames;
+pub mod percent;
+
+use std::time::Duration;
+
+use hyper::header::HeaderName;
+
+pub use error_cause::ErrorCause;
+
+/// Identifies a write, or the session of a numbered write, so that a retry is idempotent.
+pub const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
+/// The number of a write in the session.
+pub const IDEMPOTENCY_SEQUENCE: HeaderName = HeaderName::from_static("idempotency-sequence");
+/// The client has received the responses to all lower numbers.
+pub const IDEMPOTENCY_ANSWERED_BELOW: HeaderName = HeaderName::from_static("idempotency-answered-below");
+
+/// The revision of a raw value.
+pub const RAFT_REVISION: HeaderName = HeaderName::from_static("raft-revision");
+
+/// The id of the cluster that serves a watch.
+pub const RAFT_CLUSTER: HeaderName = HeaderName::from_static("raft-cluster");
+
+/// The revision of the last event that a watcher got. Browsers send it when they connect again.
+pub const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
+
+/// The maximum interval between events of a watch. Events also tell clients and proxies that the connection
+/// works.
+pub const WATCH_HEARTBEAT_INTERVAL: Duration = Duration::from_secs(3);
+
+/// The highest id of a lease.
+pub const MAX_LEASE: u64 = i64::MAX as u64;
+/// The maximum number of leases in one response.
+pub const MAX_LEASES_PER_PAGE: u32 = 10_000;
+
+/// The longest time limit that a client can request, in milliseconds.
+pub const MAX_TIMEOUT_MS: u64 = 60_000;
+
+/// The longest time limit for requests that take longer in a large store, in milliseconds.
+pub const MAX_LONG_TIMEOUT_MS: u64 = 3_600_000;
+
+/// The advice for an unreachable peer starts with this if a server at its address refuses the connection.
+pub const PEER_REFUSES: &str = "A server responds there";
+
+/// The type of a problem starts with this. The code follows.
+pub const PROBLEM_TYPE: &str = "urn:raft:problem:";
+
+/// The reason of a 409 for an unknown session.
+pub const SESSION_EXPIRED: &str = "session_expired";
+
+/// The reasons of a 503 for a request that had no effect, because the node has halted its object. The node
+/// either expects to heal the object from a healthy replica, or does not.
+pub const OBJECT_HEALING: &str = "object_healing";
+/// See [`OBJECT_HEALING`].
+pub const OBJECT_HALTED: &str = "object_halted";
+
+/// The reason of a 503 from a cluster's only voter, one of whose peers has the data of another cluster.
+pub const CONFLICTING_DATA: &str = "conflicting_data";
+
+/// The reason of a 413 for a write that would make the store too large.
+pub const STORE_FULL: &str = "store_full";
+
+/// A request header of a watch. With it, the event `members` reports each change of the members' addresses.
+pub const RAFT_WATCH_MEMBERS: HeaderName = HeaderName::from_static("raft-watch-members");
+
+/// The name in the header `upgrade` with which a client switches to HTTP/2 for its watches. The node then
+/// waits for the client's preface. Unlike for gRPC, it serves the connection also without a leader.
+pub const HTTP2_UPGRADE_PROTOCOL: &str = "raft-http2";
+
+/// The path of the liveness probe, which needs no token.
+pub const LIVENESS_PATH: &str = "/livez";
+
+/// The path at which a client switches to HTTP/2 or to the multiplexed protocol. It is outside `/api/`, so
+/// that a proxy which passes only that prefix, or only health checks, does not pass it.
+pub const MULTIPLEX_PATH: &str = "/multiplex";

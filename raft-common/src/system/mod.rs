@@ -1,0 +1,15 @@
+//! What nodes and clients need from the operating system: threads and text files.
+
+pub mod background;
+pub mod in_flight;
+pub mod single_flight;
+#[cfg(any(test, feature = "testing"))]
+pub mod test_clock;
+pub mod text;
+pub mod threads;
+
+/// Returns the wall clock's time, in microseconds since 1970.
+pub fn unix_micros() -> u64 {
+    let since = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();
+    u64::try_from(since.as_micros()).unwrap_or(u64::MAX)
+}
