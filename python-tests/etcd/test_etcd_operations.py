@@ -196,7 +196,7 @@ def test_the_flags_variables_and_files_of_etcd_are_recognised(make_cluster, tmp_
 @pytest.mark.parametrize(
     ("content", "advice"),
     [
-        ("name: a", "TOML, not YAML"),
+        ("name: a", "line 1 is not valid TOML"),
         ('cert-file = "a"', "--tls-cert"),
         ('ETCD_INITIAL_CLUSTER="a=http://127.0.0.1:1"', "--peers"),
     ],

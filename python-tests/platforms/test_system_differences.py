@@ -102,10 +102,12 @@ thread.join()
     assert printed.splitlines() == ["lock", "async 100", "database b", "database c"]
 
 
-@pytest.mark.parametrize("path", [r"C:\Users\me", r"C:\temp\raft"])
-def test_a_windows_path_in_double_quotes_gets_advice(tmp_path, path):
+@pytest.mark.parametrize(
+    ("path", "cause"), [(r"C:\Users\me", "line 1 is not valid TOML"), (r"C:\temp\raft", "single quotes")]
+)
+def test_a_windows_path_in_double_quotes_is_refused(tmp_path, path, cause):
     (tmp_path / "settings").write_text(f'data-dir = "{path}"')
-    assert "single quotes" in raft_server("a", "1", "--config", tmp_path / "settings").one_line_error()
+    assert cause in raft_server("a", "1", "--config", tmp_path / "settings").one_line_error()
 
 
 def test_a_backup_that_powershell_has_redirected_is_recognised(tmp_path):

@@ -2,9 +2,6 @@
 
 use std::path::Path;
 
-use raft_common::system::text::{may_be_secret, trim_setting};
-use raft_node::core::types::NodeId;
-
 use super::etcd_flags::etcd_setting;
 use super::layers::{RawValues, SettingsError};
 use super::{CONFIG, SETTINGS, Setting};
@@ -17,15 +14,9 @@ pub(super) fn read_file(path: &Path, text: &str) -> Result<RawValues, SettingsEr
     let file = path.display();
     let table: toml::Table = text.parse().map_err(|error: toml::de::Error| {
         let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
-        let number = before.matches('\n').count();
-        let line = text.lines().nth(number).unwrap_or_default();
-        let explained = explain_duplicate_key(line, &error)
-            .or_else(|| explain_missing_quotes(line))
-            .or_else(|| explain_unicode_space(line))
-            .or_else(|| explain_backslash(line))
-            .or_else(|| explain_yaml(line));
-        let reason = explained.unwrap_or_else(|| error.message().to_owned());
-        format!("{file} line {}: {reason}", number + 1)
+        let line = before.matches('\n').count() + 1;
+        // The whole error would quote the line, which may contain a token.
+        format!("{file} line {line} is not valid TOML: {}", error.message())
     })?;
     let mut texts = RawValues::new();
     for (key, value) in table {
@@ -37,57 +28,6 @@ pub(super) fn read_file(path: &Path, text: &str) -> Result<RawValues, SettingsEr
         }
     }
     Ok(texts)
-}
-
-/// Explains a line whose key, or whose table, is a duplicate.
-fn explain_duplicate_key(line: &str, error: &toml::de::Error) -> Option<String> {
-    let name = line.split_once('=').map_or(line, |(key, _)| key).trim();
-    error.message().starts_with("duplicate key").then(|| format!("{name} occurs twice: keep one of them"))
-}
-
-/// Explains a line whose value is not valid TOML. Most other formats do not need quotes around text.
-fn explain_missing_quotes(line: &str) -> Option<String> {
-    let (key, value) = line.split_once('=')?;
-    let key = key.trim();
-    let value = value.split(" #").next()?.trim();
-    let is_address = value.starts_with("[:") || value.contains("]:");
-    let is_text = is_address || !value.starts_with(['"', '\'', '[', '{']);
-    let is_key = find(key).is_some() || NodeId::new(key).is_ok();
-    let value = trim_setting(value);
-    (is_key && is_text && !value.is_empty()).then(|| match find(key).map(|setting| setting.value) {
-        Some(Some("MS")) => {
-            format!("{key} is a whole number of milliseconds, or a duration in quotes, such as \"5s\"")
-        }
-        Some(Some("N")) => {
-            format!("{key} is a whole number, with digits only and no leading zero; # begins a comment")
-        }
-        Some(None) => format!("{key} is true or false, in lower case"),
-        // It may be a token.
-        _ if may_be_secret(value) || find(key).is_none() && !value.contains(':') => {
-            format!("a string needs quotes: {key} = \"…\"")
-        }
-        _ => format!("a string needs quotes: {key} = {value:?}"),
-    })
-}
-
-/// Explains a line with an unusual space character, which can come from copied text.
-fn explain_unicode_space(line: &str) -> Option<String> {
-    let odd = line.chars().find(|c| c.is_whitespace() && !c.is_ascii())?;
-    Some(format!("the line has a non-ASCII space ({}): replace it with a space", odd.escape_unicode()))
-}
-
-/// Explains a Windows path in double quotes.
-fn explain_backslash(line: &str) -> Option<String> {
-    let (_, value) = line.split_once('=')?;
-    (value.trim_start().starts_with('"') && value.contains('\\'))
-        .then(|| "a backslash in double quotes begins an escape: put the path in single quotes".to_owned())
-}
-
-/// Explains a line in YAML, which is the format of etcd's configuration file.
-fn explain_yaml(line: &str) -> Option<String> {
-    let (key, _) = line.split_once(':')?;
-    let is_key = !key.is_empty() && key.chars().all(|c| c.is_ascii_alphanumeric() || c == '-' || c == '_');
-    is_key.then(|| format!("the file must be TOML, not YAML: write {key} = \"…\""))
 }
 
 fn explain_unknown_key(key: &str) -> String {

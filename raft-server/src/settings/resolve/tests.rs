@@ -462,30 +462,33 @@ fn an_invalid_settings_file_is_refused() {
     );
     assert!(refusal(&[], &[], "config = \"x\"").contains("unknown key"));
     assert!(refusal(&[], &[], "data_dir = \"x\"\ndata-dir = \"y\"").contains("data_dir occurs twice"));
-    assert!(refusal(&[], &[], "\n\nhost = [").contains("some.toml line 3: "));
+    assert!(refusal(&[], &[], "\n\nhost = [").contains("some.toml line 3 is not valid TOML: "));
     assert!(refusal(&[], &[], "host = [1]").contains("host: a value of type array"));
     assert!(refusal(&[], &[], "join = [1]").contains("join: the list has a value of type integer"));
     assert!(refusal(&[], &[], "peers = { a = 1 }").contains("peers: the address of a"));
 }
 
 #[test]
-fn missing_quotes_in_a_file_are_explained() {
+fn a_syntax_error_names_its_line_without_quoting_it() {
+    for line in [
+        "token = hunter2",
+        "token = “hunter2”",
+        "token = \"hunter2",
+        "token = \"C:\\Users\\hunter2\"",
+        "token: hunter2",
+        "token\u{a0}= 'hunter2'",
+        "hunter2",
+        "host = 'hunter2'",
+    ] {
+        let refusal = refusal(&[], &[], &format!("host = 'a'\n{line}\n"));
+        assert!(refusal.contains("some.toml line 2 is not valid TOML: "), "{line}: {refusal}");
+        assert!(!refusal.contains("hunter"), "{refusal}");
+    }
+}
+
+#[test]
+fn a_misnamed_or_misplaced_key_is_explained() {
     for (file, want) in [
-        ("log_level = info", "line 1: a string needs quotes: log_level = \"info\""),
-        ("\nhost = 127.0.0.1 # local", "line 2: a string needs quotes: host = \"127.0.0.1\""),
-        ("host = [::1]", "a string needs quotes: host = \"[::1]\""),
-        ("log_format = “json”", "a string needs quotes: log_format = \"json\""),
-        ("[peers]\nnode_0 = h:1", "line 2: a string needs quotes: node_0 = \"h:1\""),
-        ("token = hunter2", "a string needs quotes: token = \"…\""),
-        ("token_file = 0123456789abcdef", "a string needs quotes: token_file = \"…\""),
-        ("host\u{a0}= \"::1\"", "line 1: the line has a non-ASCII space"),
-        ("max-keys = 5\nmax-keys = 5", "line 2: max-keys occurs twice"),
-        ("insecure = true\ninsecure = true", "line 2: insecure occurs twice"),
-        ("host = \"a\"\nhost = \"a\"", "line 2: host occurs twice"),
-        ("[peers]\na = \"h:1\"\n[peers]", "line 3: [peers] occurs twice"),
-        ("heartbeat-interval = 50ms", "line 1: heartbeat-interval is a whole number"),
-        ("max-keys = 1,000", "max-keys is a whole number"),
-        ("insecure = True", "insecure is true or false, in lower case"),
         ("RAFT_HOST = \"::1\"", "RAFT_HOST is called host in this file"),
         ("--max-keys = 5", "--max-keys is called max_keys in this file"),
         ("[peers]\n# a = \"h:1\"", "peers: no members are listed below [peers]"),
