@@ -3,38 +3,25 @@
 use std::ffi::OsString;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::sync::Once;
 
 use clap::builder::{OsStringValueParser, TypedValueParser};
 use raft_common::system::text::trim_setting;
 
-use crate::failure::print_notice;
-
 /// Parses a path. As in a shell, `~` is the home directory and `$NAME` an environment variable.
 ///
-/// A directory whose name is literally the given text is used if it is not empty, unless the expanded path
-/// exists as well. So a node keeps using the data that it has.
-///
 /// # Errors
-/// When a variable or the home directory is unknown.
+/// When a variable or the home directory is unknown, or when the unexpanded text names other data. A node of
+/// an earlier release may have stored it there, and must not start without it.
 pub(crate) fn parse(text: &str) -> Result<PathBuf, String> {
-    static WARNED: Once = Once::new();
-    let read = expand(trim_setting(text));
-    let literal = Path::new(text);
-    match &read {
-        Ok(path) if path == literal || is_used(path) => return read,
-        _ if !is_used(literal) => return read,
-        _ => {}
-    }
-    WARNED.call_once(|| {
-        let other = read.map_or_else(|reason| reason, |path| format!("it would mean {}", path.display()));
-        print_notice(format!(
-            "the path {text:?} is used unchanged, because a file or directory has that name; otherwise \
-             {other}. Rename the file or directory while no node uses it"
+    let path = expand(trim_setting(text))?;
+    // Windows ignores spaces at the end, so both can be the same directory.
+    if is_used(Path::new(text)) && fs::canonicalize(text).ok() != fs::canonicalize(&path).ok() {
+        return Err(format!(
+            "{text:?} means {path:?}, but a file or directory is literally named {text:?}: move it there or \
+             away, while no node uses it"
         ));
-    });
-    // Add `./`, so that other processes read the path in the same way.
-    Ok(Path::new(".").join(literal))
+    }
+    Ok(path)
 }
 
 fn expand(text: &str) -> Result<PathBuf, String> {
@@ -113,8 +100,9 @@ mod tests {
         assert_eq!(parse(&escape(Path::new("~/a"))).unwrap(), Path::new("./~/a"));
     }
 
+    #[cfg(unix)]
     #[test]
-    fn existing_data_is_found_under_its_own_name() {
+    fn data_under_the_unexpanded_name_is_never_ignored() {
         let directory = tempfile::tempdir().unwrap();
         let literal = directory.path().join("data\r");
         let text = literal.to_str().unwrap();
@@ -122,10 +110,12 @@ mod tests {
         fs::create_dir(&literal).unwrap();
         assert_eq!(parse(text).unwrap(), directory.path().join("data"), "it is empty");
         fs::write(literal.join("identity"), "").unwrap();
-        assert_eq!(parse(text).unwrap(), literal);
+        assert!(parse(text).unwrap_err().contains("literally named"));
         fs::create_dir(directory.path().join("data")).unwrap();
-        assert_eq!(parse(text).unwrap(), literal);
         fs::write(directory.path().join("data/identity"), "").unwrap();
-        assert_eq!(parse(text).unwrap(), directory.path().join("data"), "both are there");
+        assert!(parse(text).is_err(), "both have data");
+        fs::remove_dir_all(&literal).unwrap();
+        std::os::unix::fs::symlink("data", &literal).unwrap();
+        assert_eq!(parse(text).unwrap(), directory.path().join("data"), "both are the same");
     }
 }

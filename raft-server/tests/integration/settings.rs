@@ -66,13 +66,15 @@ fn a_tilde_is_expanded_where_no_shell_expands_it() {
 }
 
 #[test]
-fn data_in_a_directory_with_the_literal_name_stays_in_use() {
+fn a_node_does_not_start_without_the_data_under_the_literal_name() {
     let directory = tempdir().unwrap();
     let port = free_ports(1);
     let peers = format!("--peers=solo=127.0.0.1:{port}");
     started(directory.path(), port, &[&peers, "--data-dir", "./data"], &[]);
     fs::rename(directory.path().join("data"), directory.path().join("data\r")).unwrap();
-    started(directory.path(), port, &[&peers], &[("RAFT_DATA_DIR", "data\r")]);
+    let arguments = ["solo", &port.to_string(), &peers];
+    let line = refusal(&run_with(directory.path(), &arguments, &[("RAFT_DATA_DIR", "data\r")]));
+    assert!(line.contains("RAFT_DATA_DIR: ") && line.contains("literally named"), "{line}");
     assert_eq!(names(directory.path()), ["data\r"]);
 }
 
