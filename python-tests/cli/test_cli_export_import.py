@@ -285,13 +285,34 @@ def test_an_oversized_record_is_refused_before_it_is_read(client_cli: Cli) -> No
     assert client_cli.ok("keys") == ""
 
 
+@pytest.mark.parametrize("encoding", ["utf-16-le", "utf-16-be", "utf-32", "cp1252"])
+@pytest.mark.parametrize(
+    ("arguments", "text"),
+    [
+        (["import", "-"], '{"key":"a","value":1}\n{"key":"b","value":"é"}\n'),
+        (["txn", "-"], '{"then":[{"set":{"key":"a","value":"é"}}]}'),
+        ([], "set a é\n"),
+    ],
+)
+@pytest.mark.full
+def test_another_encoding_is_refused(client_cli: Cli, arguments: list[str], text: str, encoding: str) -> None:
+    if encoding != "cp1252":
+        # Then it is valid UTF-8, too.
+        text = text.replace("é", "e")
+    command = [*client_cli.command, *arguments]
+    done = subprocess.run(command, input=text.encode(encoding), capture_output=True, check=False)
+    assert done.returncode == 2
+    assert b"encode it as UTF-8" in done.stderr
+    assert client_cli.ok("keys") == ""
+
+
 @pytest.mark.parametrize(
     ("arguments", "unit", "cause"),
     [
         (["txn", "-"], b"\0", "stdin has more than"),
         ([], b"\0", "line 1 has more than"),
-        (["import", "-"], b"\0", "not JSON"),
-        (["import", "-"], "y\n".encode("utf-16-le"), "not JSON"),
+        (["import", "-"], b"\0", "zero byte"),
+        (["import", "-"], "\ufeffy\n".encode("utf-16-le"), "not JSON"),
         (["import", "-"], b"\n", "without a record"),
         (["import", "-"], b'{"key":"a","value":1}\n', "the same key"),
     ],

@@ -117,7 +117,7 @@ def test_start_waits_for_its_predecessor(host: Host, caplog: pytest.LogCaptureFi
 def test_a_takeover_keeps_locks_leases_and_watches(host: Host, how: str, tmp_path: Path) -> None:
     if how != "exit":
         certs = Certificates.make(tmp_path / "certs", "a").directory
-        (tmp_path / "token").write_text(f"\n{'a' * 32}\r\n{'b' * 32}\n")
+        (tmp_path / "token").write_text(f"\n{'a' * 32}\r\n{'b' * 32}\n", encoding="utf-16")
         tls = Tls(f"{certs}/ca.crt", f"{certs}/a.crt", f"{certs}/a.key", client_auth=True)
         host.settings |= {"tls": tls, "token_file": str(tmp_path / "token")}
     first = wait_for_output(host.spawn(workers=True))

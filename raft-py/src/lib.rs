@@ -75,6 +75,7 @@ mod _native {
         process::Process,
         settings::Settings,
         simulation::simulate,
+        text::decode_text,
         values::value_to_json,
         watch::{AsyncWatcher, Watcher},
     };

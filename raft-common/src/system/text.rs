@@ -1,4 +1,4 @@
-//! Decodes text in UTF-8 or UTF-16, with or without a byte-order mark, and reads settings.
+//! Decodes text in UTF-8, or in UTF-16 with a byte-order mark, and reads settings.
 //!
 //! Windows and spreadsheet programs write the mark, and editors do not show it. It is removed.
 
@@ -9,9 +9,7 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use bytes::Bytes;
-pub use encoding_rs::UTF_8;
-use encoding_rs::{Encoding, UTF_16BE, UTF_16LE};
+pub use encoding_rs::{Decoder, DecoderResult, Encoding, UTF_8};
 use raft_core::describe::is_command;
 use raft_core::types::is_name;
 
@@ -21,70 +19,24 @@ const QUOTES: [(char, char); 4] = [('"', '"'), ('\'', '\''), ('“', '”'), ('�
 /// Why bytes are not text. The messages continue a sentence that begins with the name of the input.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotText {
-    /// The text is neither UTF-8 nor recognizably UTF-16.
-    #[error("is not UTF-8 in line {line}: save it as UTF-8")]
-    Utf8 {
-        /// The first invalid line, counted from 1.
-        line: usize,
-    },
-    /// The UTF-16 ends within a character, or contains half of a surrogate pair.
-    #[error("is invalid UTF-16: save it as UTF-8")]
-    Utf16,
+    /// They are in another encoding, or corrupt.
+    #[error("is not UTF-8 or valid UTF-16 with a byte-order mark: encode it as UTF-8")]
+    Invalid,
+    /// They contain a zero character, which no file or request that we read may have.
+    #[error("has a zero byte, as UTF-16 without a byte-order mark does: encode it as UTF-8")]
+    Zero,
 }
 
-/// How many bytes [`encoding`] needs, if there are as many.
-pub const HEAD: usize = 3;
-
-/// Returns the encoding of a text from its first bytes, and the length of the byte-order mark.
-///
-/// UTF-16 is recognized even without a mark. Texts for a node never begin with a zero character, so a zero
-/// byte next to the first character means UTF-16.
-#[must_use]
-pub fn encoding(head: &[u8]) -> (&'static Encoding, usize) {
-    match (Encoding::for_bom(head), head) {
-        (Some(marked), _) => marked,
-        (None, [first, 0, ..]) if *first != 0 => (UTF_16LE, 0),
-        (None, [0, second, ..]) if *second != 0 => (UTF_16BE, 0),
-        _ => (UTF_8, 0),
-    }
-}
-
-/// Decodes a text.
+/// Decodes a text. UTF-8 is not copied.
 ///
 /// # Errors
-/// When the text is not valid in the encoding that its first bytes indicate.
+/// When it is neither UTF-8 nor UTF-16 with a byte-order mark, or has a zero character.
 pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, NotText> {
-    let (encoding, mark) = encoding(bytes);
-    let rest = &bytes[mark..];
-    if encoding == UTF_8 {
-        let text = std::str::from_utf8(rest).map_err(|error| {
-            let before = &rest[..error.valid_up_to()];
-            NotText::Utf8 { line: before.iter().filter(|byte| **byte == b'\n').count() + 1 }
-        })?;
-        return Ok(Cow::Borrowed(text));
+    match UTF_8.decode(bytes) {
+        (_, _, true) => Err(NotText::Invalid),
+        (text, ..) if text.contains('\0') => Err(NotText::Zero),
+        (text, ..) => Ok(text),
     }
-    encoding.decode_without_bom_handling_and_without_replacement(rest).ok_or(NotText::Utf16)
-}
-
-/// Converts a text to UTF-8 without a mark. Returns invalid text unchanged.
-#[must_use]
-pub fn to_utf8(bytes: Bytes) -> Bytes {
-    match encoding(&bytes) {
-        (encoding, 0) if encoding == UTF_8 => bytes,
-        (encoding, mark) if encoding == UTF_8 => bytes.slice(mark..),
-        _ => {
-            let decoded = decode(&bytes).ok().map(|text| Bytes::from(text.into_owned()));
-            decoded.unwrap_or(bytes)
-        }
-    }
-}
-
-/// Decodes bytes that begin with a byte-order mark. Returns `None` if there is no mark, or if the bytes are
-/// not text and only happen to begin like one.
-#[must_use]
-pub fn marked(bytes: &[u8]) -> Option<Cow<'_, str>> {
-    Encoding::for_bom(bytes)?;
-    decode(bytes).ok().filter(|text| !text.contains('\0'))
 }
 
 /// Whether a text has a character that begins a new line, controls a terminal, or reverses its direction.
@@ -245,11 +197,8 @@ mod tests {
             marked_utf8,
             utf16(text, true, u16::to_le_bytes),
             utf16(text, true, u16::to_be_bytes),
-            utf16(text, false, u16::to_le_bytes),
-            utf16(text, false, u16::to_be_bytes),
         ] {
             assert_eq!(decode(&bytes).unwrap(), text, "{bytes:?}");
-            assert_eq!(to_utf8(bytes.into()), text);
         }
         for bytes in [&b""[..], b"\xef\xbb\xbf", b"\xff\xfe"] {
             assert_eq!(decode(bytes).unwrap(), "", "{bytes:?}");
@@ -257,20 +206,20 @@ mod tests {
     }
 
     #[test]
-    fn invalid_text_is_reported() {
-        assert_eq!(decode(b"a\nb\n\xe9\n"), Err(NotText::Utf8 { line: 3 }));
-        assert_eq!(decode(b"\xff\xfea\0b"), Err(NotText::Utf16));
-        assert_eq!(decode(b"\xff\xfe\0\xd8a\0"), Err(NotText::Utf16), "half a pair");
-        assert_eq!(to_utf8(Bytes::from_static(b"\xff\xfea")), &b"\xff\xfea"[..]);
+    fn other_encodings_are_refused() {
+        for bytes in [&b"caf\xe9\n"[..], b"\xef\xbb\xbf\xe9", b"\xff\xfea\0b", b"\xff\xfe\0\xd8a\0"] {
+            assert_eq!(decode(bytes), Err(NotText::Invalid), "{bytes:?}");
+        }
+        let utf32 = b"\xff\xfe\0\0a\0\0\0".to_vec();
+        for bytes in [utf16("ab", false, u16::to_le_bytes), utf16("ab", false, u16::to_be_bytes), utf32] {
+            assert_eq!(decode(&bytes), Err(NotText::Zero), "{bytes:?}");
+        }
     }
 
     #[test]
-    fn bytes_are_text_only_with_a_byte_order_mark() {
-        assert_eq!(marked(b"\xef\xbb\xbfa").as_deref(), Some("a"));
-        assert_eq!(marked(b"\xff\xfea\0").as_deref(), Some("a"));
-        for bytes in [&b"a"[..], b"a\0b\0", b"\xff\xfea\0\0\0", b"\xff\xfe\0", b"\xff\xfb\x90"] {
-            assert_eq!(marked(bytes), None, "{bytes:?}");
-        }
+    fn utf8_is_neither_copied_nor_changed() {
+        let text = "é \u{fffd} \u{feff}";
+        assert!(matches!(decode(text.as_bytes()), Ok(Cow::Borrowed(same)) if same == text));
     }
 
     #[test]

@@ -1,59 +1,60 @@
-//! Reads text from a pipe or file, in UTF-8 or in the encoding that Windows uses.
+//! Reads text from a pipe or file, in UTF-8, or in UTF-16 with a byte-order mark.
 
 use std::io::{self, BufRead, BufReader, Cursor, ErrorKind, Read};
 
-use raft_common::system::text::{HEAD, NotText, encoding};
+use raft_common::system::text::{Decoder, DecoderResult, Encoding, NotText, UTF_8};
 
+/// The longest byte-order mark.
+const MARK_BYTES: u64 = 3;
 /// How much UTF-16 is read at once.
 const CHUNK_BYTES: usize = 64 << 10;
 
 /// Converts the input to UTF-8 without a byte-order mark. It is passed on as it arrives, so another
-/// program can wait for each response before it sends the next command.
+/// program can wait for each response before it sends the next command. The caller validates UTF-8,
+/// because it knows the line.
 ///
 /// # Errors
 /// When the input cannot be read.
 pub(super) fn open(mut from: impl Read + Send + 'static) -> io::Result<Box<dyn BufRead + Send>> {
-    // The first bytes show the encoding. Stop at the end of a line, because the other program may wait for a
-    // response before it sends more. A larger buffer would swallow the bytes that follow.
+    // Stop at the end of a line, because the other program may wait for a response before it sends more. A
+    // larger buffer would swallow the bytes that follow.
     let mut head = Vec::new();
-    BufReader::with_capacity(1, &mut from).take(HEAD as u64).read_until(b'\n', &mut head)?;
-    let (encoding, mark) = encoding(&head);
-    if encoding == raft_common::system::text::UTF_8 {
-        let rest = Cursor::new(head[mark..].to_vec());
-        return Ok(Box::new(BufReader::new(rest.chain(from))));
+    BufReader::with_capacity(1, &mut from).take(MARK_BYTES).read_until(b'\n', &mut head)?;
+    let (encoding, mark) = Encoding::for_bom(&head).unwrap_or((UTF_8, 0));
+    let rest = Cursor::new(head.split_off(mark)).chain(from);
+    if encoding == UTF_8 {
+        return Ok(Box::new(BufReader::new(rest)));
     }
-    let decode = move |data: &[u8]| {
-        Some(encoding.decode_without_bom_handling_and_without_replacement(data)?.into_owned())
-    };
-    let undecoded = head[mark..].to_vec();
-    Ok(Box::new(BufReader::new(Utf16 { from, decode, undecoded, decoded: Cursor::default() })))
+    let from = BufReader::with_capacity(CHUNK_BYTES, rest);
+    let decoder = Some(encoding.new_decoder_without_bom_handling());
+    Ok(Box::new(BufReader::new(Utf16 { from, decoder, decoded: Cursor::default() })))
 }
 
 /// Converts UTF-16 to UTF-8 as it arrives.
-struct Utf16<R, D> {
+struct Utf16<R> {
     from: R,
-    decode: D,
-    undecoded: Vec<u8>,
-    decoded: Cursor<Vec<u8>>,
+    /// `None` after the end of the input.
+    decoder: Option<Decoder>,
+    decoded: Cursor<String>,
 }
 
-impl<R: Read, D: Fn(&[u8]) -> Option<String>> Read for Utf16<R, D> {
+impl<R: BufRead> Read for Utf16<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        while self.decoded.fill_buf()?.is_empty() {
-            let mut chunk = vec![0; CHUNK_BYTES];
-            let length = self.from.read(&mut chunk)?;
-            self.undecoded.extend_from_slice(&chunk[..length]);
-            if self.undecoded.is_empty() {
-                break;
+        while self.decoded.fill_buf()?.is_empty()
+            && let Some(decoder) = &mut self.decoder
+        {
+            let bytes = self.from.fill_buf()?;
+            let is_last = bytes.is_empty();
+            let mut text = String::with_capacity(CHUNK_BYTES);
+            let (result, length) = decoder.decode_to_string_without_replacement(bytes, &mut text, is_last);
+            self.from.consume(length);
+            if is_last {
+                self.decoder = None;
             }
-            // Before the end, up to three bytes may be the start of a character.
-            let end = self.undecoded.len();
-            let mut ends = (if length == 0 { end } else { end.saturating_sub(3) }..=end).rev();
-            let (text, end) = ends
-                .find_map(|end| Some(((self.decode)(&self.undecoded[..end])?, end)))
-                .ok_or_else(|| io::Error::new(ErrorKind::InvalidData, format!("it {}", NotText::Utf16)))?;
-            self.undecoded.drain(..end);
-            self.decoded = Cursor::new(text.into_bytes());
+            if let DecoderResult::Malformed(..) = result {
+                return Err(io::Error::new(ErrorKind::InvalidData, format!("it {}", NotText::Invalid)));
+            }
+            self.decoded = Cursor::new(text);
         }
         self.decoded.read(buffer)
     }
@@ -69,18 +70,14 @@ mod tests {
 
     #[test]
     fn each_encoding_has_the_same_lines() {
-        for bytes in [
-            &b"a\nb\n"[..],
-            b"\xef\xbb\xbfa\nb\n",
-            b"\xff\xfea\0\n\0b\0\n\0",
-            b"\xfe\xff\0a\0\n\0b\0\n",
-            b"a\0\n\0b\0\n\0",
-        ] {
+        for bytes in
+            [&b"a\nb\n"[..], b"\xef\xbb\xbfa\nb\n", b"\xff\xfea\0\n\0b\0\n\0", b"\xfe\xff\0a\0\n\0b\0\n"]
+        {
             assert_eq!(lines(bytes), ["a", "b"], "{bytes:?}");
         }
         assert_eq!(lines(b""), [""; 0]);
         assert_eq!(lines(b"\n\n"), ["", ""]);
-        for invalid in [&b"\xff\xfea"[..], b"a\0\x3d\xd8", b"a\0\x3d\xd8b\0c\0"] {
+        for invalid in [&b"\xff\xfea"[..], b"\xff\xfea\0\x3d\xd8", b"\xff\xfea\0\x3d\xd8b\0c\0"] {
             assert!(open(invalid).unwrap().read_to_end(&mut Vec::new()).is_err(), "{invalid:?}");
         }
     }
@@ -89,7 +86,7 @@ mod tests {
     fn a_character_may_span_two_chunks() {
         for start in ["a", "ab"] {
             let text = start.to_owned() + &"😀".repeat(CHUNK_BYTES);
-            let data: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+            let data: Vec<u8> = format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect();
             assert!(io::read_to_string(open(Cursor::new(data)).unwrap()).unwrap() == text);
         }
     }
@@ -108,7 +105,13 @@ mod tests {
 
     #[test]
     fn a_line_is_read_before_the_next_is_written() {
-        for (text, line) in [(&b"\n"[..], "\n"), (b"why\n", "why\n"), (b"\xef\xbb\xbfwhy\n", "why\n")] {
+        for (text, line) in [
+            (&b"\n"[..], "\n"),
+            (b"why\n", "why\n"),
+            (b"\xef\xbb\xbfwhy\n", "why\n"),
+            (b"\xff\xfe\n\0", "\n"),
+            (b"\xfe\xff\0a\0\n", "a\n"),
+        ] {
             let mut read = String::new();
             open(OneLinePipe(Cursor::new(text))).unwrap().read_line(&mut read).unwrap();
             assert_eq!(read, line);

@@ -88,13 +88,13 @@ impl Input {
             return Ok(same.clone());
         }
         let value_type = explicit.or(current.map(ValueType::of)).unwrap_or(ValueType::String);
-        let marked = text::marked(&self.data).filter(|_| self.is_stdin);
+        let decoded = text::decode(&self.data).ok().filter(|_| self.is_stdin);
         let utf8 = str::from_utf8(&self.data).ok();
-        if marked.is_some() && utf8.is_none() && explicit.is_none() && value_type != ValueType::Bytes {
+        if decoded.is_some() && utf8.is_none() && explicit.is_none() && value_type != ValueType::Bytes {
             let advice = "give --string for text, or --bytes for binary data";
             return Err(Failure::usage(format!("{what} begins like UTF-16, but may be binary: {advice}")));
         }
-        let text = marked.or(utf8.map(Cow::Borrowed));
+        let text = decoded.or(utf8.map(Cow::Borrowed));
         let string = |text: &str| Value::Json(string_to_json(text).into());
         match (value_type, text.as_deref()) {
             (ValueType::Bytes, _) => Ok(Value::Bytes(self.data.into())),

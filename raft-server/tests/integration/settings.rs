@@ -91,7 +91,10 @@ fn a_file_is_read_in_the_encoding_that_it_is_in() {
     }
     fs::write(directory.path().join("raft.toml"), b"# one\ndata_dir = 'd\xe2ta'").unwrap();
     let line = refusal(&run(directory.path(), &["solo", "12000"]));
-    assert!(line.contains("raft.toml is not UTF-8 in line 2"), "{line}");
+    assert!(line.contains("raft.toml is not UTF-8"), "{line}");
+    fs::write(directory.path().join("raft.toml"), b"#\0\n\0").unwrap();
+    let line = refusal(&run(directory.path(), &["solo", "12000"]));
+    assert!(line.contains("UTF-16 without a byte-order mark"), "{line}");
 }
 
 #[test]

@@ -29,7 +29,9 @@ fn read_in_chunks(
     loop {
         let length = source.take(chunk_bytes as u64).read_to_end(&mut unparsed);
         let is_last = length.map_err(|error| format!("cannot read the file: {error}"))? < chunk_bytes;
-        let parsed = parser.parse(&unparsed, is_last)?;
+        let parsed = parser.parse(&unparsed, is_last).map_err(|reason| {
+            if unparsed.contains(&0) { format!("the file {}", NotText::Zero) } else { reason }
+        })?;
         if is_last {
             return parser.finish();
         }
@@ -99,7 +101,7 @@ impl Parser {
             }
             Err(error) => {
                 let line = self.position.after(&data[..error.valid_up_to()]).line();
-                return Err(format!("the file {}", NotText::Utf8 { line }));
+                return Err(format!("line {line} of the file {}", NotText::Invalid));
             }
         };
         let mut done = 0;

@@ -325,9 +325,17 @@ impl RequestContext<'_> {
     }
 }
 
-/// Converts JSON that is in another encoding.
+/// Decodes a JSON body. The parser validates the result, and explains a body that is not text.
 pub(super) fn as_utf8(body: Bytes, media: MediaType) -> Bytes {
-    if media == MediaType::Json { text::to_utf8(body) } else { body }
+    // No byte-order mark begins with ASCII, so the usual body is not read twice.
+    if media != MediaType::Json || body.first().is_none_or(u8::is_ascii) {
+        return body;
+    }
+    match text::decode(&body) {
+        Ok(Cow::Borrowed(text)) => body.slice_ref(text.as_bytes()),
+        Ok(Cow::Owned(text)) => text.into(),
+        Err(_) => body,
+    }
 }
 
 #[cfg(test)]

@@ -4,16 +4,13 @@ use std::any::type_name;
 use std::fmt;
 use std::marker::PhantomData;
 
+use raft_common::system::text::decode;
 use serde::de::{DeserializeSeed, Error, Unexpected, Visitor};
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 use serde_path_to_error::{Segment, Track};
 
 use super::problem::Problem;
-
-/// Windows PowerShell sends ISO-8859-1 unless it is told otherwise.
-const NOT_UTF8: &str = "the body is not UTF-8: send it as UTF-8 (PowerShell: -ContentType \
-                        'application/json; charset=utf-8')";
 
 /// Parses a JSON object.
 ///
@@ -40,7 +37,7 @@ pub(crate) fn read_with<'a, S: DeserializeSeed<'a> + Copy>(
             let read = seed.deserialize(&mut json).and_then(|read| json.end().map(|()| read));
             read.map_err(|error| explain(text, seed, &error))
         }
-        Some(_) => Err("the body must be a JSON object".to_owned()),
+        Some(_) => Err(not_text(text).unwrap_or_else(|| "the body must be a JSON object".to_owned())),
         None => Err("the body is empty: it must be a JSON object".to_owned()),
     }
 }
@@ -51,19 +48,21 @@ pub(crate) fn read_with<'a, S: DeserializeSeed<'a> + Copy>(
 /// 400.
 pub(crate) fn any_value(text: &[u8]) -> Result<&RawValue, Problem> {
     serde_json::from_slice(text).map_err(|error| {
-        let is_text = std::str::from_utf8(text).is_ok();
-        Problem::bad_request(if is_text {
-            format!("the body is not one JSON value: {error}")
-        } else {
-            NOT_UTF8.to_owned()
-        })
+        let detail = not_text(text).unwrap_or_else(|| format!("the body is not one JSON value: {error}"));
+        Problem::bad_request(detail)
     })
+}
+
+/// Explains a body that is not text. Windows PowerShell sends ISO-8859-1 unless it is told otherwise.
+fn not_text(body: &[u8]) -> Option<String> {
+    let cause = decode(body).err()?;
+    Some(format!("the body {cause} (PowerShell: -ContentType 'application/json; charset=utf-8')"))
 }
 
 /// Parses again with a slower parser that knows the path of the error.
 fn explain<'a>(text: &'a [u8], seed: impl DeserializeSeed<'a>, error: &serde_json::Error) -> String {
-    if std::str::from_utf8(text).is_err() {
-        return NOT_UTF8.to_owned();
+    if let Some(detail) = not_text(text) {
+        return detail;
     }
     let mut json = serde_json::Deserializer::from_slice(text);
     let mut track = Track::new();

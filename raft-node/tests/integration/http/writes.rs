@@ -134,11 +134,10 @@ fn only_a_write_to_its_key_changes_an_entity_tag() {
 #[test]
 fn json_may_have_the_encodings_of_windows_and_bytes_stay_unchanged() {
     let node = TestNode::start();
-    let encodings: [fn(&str) -> Vec<u8>; 4] = [
+    let encodings: [fn(&str) -> Vec<u8>; 3] = [
         |text| format!("\u{feff}{text}").into_bytes(),
         |text| format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect(),
-        |text| text.encode_utf16().flat_map(u16::to_le_bytes).collect(),
-        |text| text.encode_utf16().flat_map(u16::to_be_bytes).collect(),
+        |text| format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_be_bytes).collect(),
     ];
     for encode in encodings {
         node.send("POST", "/api/set", AS_JSON, &encode(r#"{"key":"k","value":{"é":"🦀"}}"#));
@@ -149,4 +148,24 @@ fn json_may_have_the_encodings_of_windows_and_bytes_stay_unchanged() {
         node.send("PUT", "/api/raw/k", "Content-Type: application/octet-stream\r\n", &text);
         assert_eq!(node.get("/api/raw/k").body, text);
     }
+}
+
+#[test]
+fn json_in_another_encoding_is_refused_with_the_cause() {
+    let node = TestNode::start();
+    let text = r#"{"key":"k","value":"v"}"#;
+    let little: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    for (body, cause) in [
+        (text.encode_utf16().flat_map(u16::to_be_bytes).collect(), "UTF-16 without a byte-order mark"),
+        ([b"\xff\xfe", &little[..], b" "].concat(), "is not UTF-8"),
+        (little, "UTF-16 without a byte-order mark"),
+        (b"{\"key\":\"k\",\"value\":\"\xe9\"}".to_vec(), "is not UTF-8"),
+    ] {
+        for (method, path) in [("POST", "/api/set"), ("PUT", "/api/raw/k")] {
+            let response = node.send(method, path, AS_JSON, &body);
+            assert_eq!(response.status, 400);
+            assert!(response.json()["detail"].as_str().unwrap().contains(cause), "{}", response.json());
+        }
+    }
+    assert_eq!(node.get("/api/get/k").status, 404);
 }

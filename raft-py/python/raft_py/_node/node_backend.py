@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import json
 import os
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -90,8 +89,7 @@ class NodeBackend(Backend):
 
 def _root_token(file: Path) -> str:
     try:
-        data = file.read_bytes()
-        return data.decode(json.detect_encoding(data)).strip().partition("\n")[0].strip()
+        return _native.decode_text(file.read_bytes()).strip().partition("\n")[0].strip()
     except (OSError, ValueError) as error:
-        reason = error.strerror if isinstance(error, OSError) else "it is not text"
+        reason = error.strerror if isinstance(error, OSError) else f"it {error}"
         raise ConfigError(f"token_file cannot be read: {reason}") from None
