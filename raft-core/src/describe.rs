@@ -12,7 +12,7 @@ use crate::replica::{Action, Call, Event, Notice, Reply};
 use crate::types::EntryId;
 #[doc(hidden)]
 pub use entry::object_payload;
-pub use entry::{command, data, entry, is_command, object_command};
+pub use entry::{command, data, entry, is_control_character, object_command};
 
 /// Describes a message.
 #[must_use]

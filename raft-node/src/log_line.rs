@@ -2,7 +2,7 @@
 
 use std::fmt::{Debug, Write as _};
 
-use raft_core::describe::is_command;
+use raft_core::describe::is_control_character;
 use tracing::Event;
 use tracing::field::{Field, Visit};
 
@@ -23,7 +23,7 @@ pub(crate) fn escape_controls(text: &str) -> String {
     for character in text.chars() {
         match character {
             '\n' => escaped.push_str("\n  "),
-            _ if is_command(character) => escaped.extend(character.escape_default()),
+            _ if is_control_character(character) => escaped.extend(character.escape_default()),
             _ => escaped.push(character),
         }
     }

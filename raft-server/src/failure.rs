@@ -4,7 +4,7 @@ use std::fmt::Display;
 use std::io::{self, Write};
 
 use raft_common::system::text::without_secrets;
-use raft_node::core::describe::is_command;
+use raft_node::core::describe::is_control_character;
 
 /// The key does not exist, or a condition does not hold. Also used when a node fails after it has started.
 pub(crate) const EXIT_FAILURE: u8 = 1;
@@ -126,7 +126,8 @@ pub(crate) fn print_notice(message: impl Display) {
 /// message otherwise.
 pub(crate) fn one_line(text: &str) -> String {
     let lines: Vec<&str> = text.lines().map(str::trim).filter(|line| !line.is_empty()).collect();
-    let shown = |c: char| if is_command(c) { c.escape_default().to_string() } else { c.to_string() };
+    let shown =
+        |c: char| if is_control_character(c) { c.escape_default().to_string() } else { c.to_string() };
     lines.join(" ").chars().map(shown).collect()
 }
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 pub use encoding_rs::{Decoder, DecoderResult, Encoding, UTF_8};
-use raft_core::describe::is_command;
+use raft_core::describe::is_control_character;
 use raft_core::types::is_name;
 
 /// Pairs of quotes, as typed and as word processors write them.
@@ -41,10 +41,10 @@ pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, NotText> {
 
 /// Whether a text has a character that begins a new line, controls a terminal, or reverses its direction.
 #[must_use]
-pub fn has_command(text: &str) -> bool {
+pub fn has_control_character(text: &str) -> bool {
     // Without an early exit, this checks many bytes at once.
     let is_printable_ascii = text.bytes().fold(true, |all, byte| all & matches!(byte, b' '..=b'~'));
-    !is_printable_ascii && text.contains(is_command)
+    !is_printable_ascii && text.contains(is_control_character)
 }
 
 /// Whether a text has white space.

@@ -9,7 +9,7 @@ use bytes::Bytes;
 
 use crate::access;
 use crate::entry::{self, Entry, Payload, Sequence};
-pub use crate::kv::display::is_command;
+pub use crate::kv::display::is_control_character;
 use crate::kv::display::{keys, text, value};
 use crate::kv::{Command, Comparison, Condition, Operand, Operation, Request, Transaction};
 use crate::members::{Configuration, Member, MemberRole};

@@ -39,7 +39,7 @@ pub(crate) fn text(bytes: &[u8]) -> String {
     let whole = String::from_utf8_lossy(start);
     let mut shown = String::new();
     for character in whole.chars().take(MAX_CHARACTERS) {
-        match is_command(character) {
+        match is_control_character(character) {
             true => shown.extend(character.escape_default()),
             false => shown.push(character),
         }
@@ -52,7 +52,7 @@ pub(crate) fn text(bytes: &[u8]) -> String {
 
 /// Whether a character begins a new line, controls a terminal, or reverses the direction of the text.
 #[must_use]
-pub fn is_command(character: char) -> bool {
+pub fn is_control_character(character: char) -> bool {
     let reverses =
         matches!(character, '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
     character.is_control() || reverses || matches!(character, '\u{2028}' | '\u{2029}')

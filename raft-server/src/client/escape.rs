@@ -2,8 +2,8 @@
 
 use std::borrow::Cow;
 
-use raft_common::system::text::{has_command, has_whitespace};
-use raft_node::core::describe::is_command;
+use raft_common::system::text::{has_control_character, has_whitespace};
+use raft_node::core::describe::is_control_character;
 use raft_node::value::string_to_json;
 
 /// Returns a key for a line of its own. It is a JSON string if the line could be misread otherwise.
@@ -18,11 +18,11 @@ pub(super) fn word(key: &str) -> Cow<'_, str> {
 
 /// Whether a value can end a line without quotes.
 pub(super) fn is_plain_value(text: &str) -> bool {
-    !text.is_empty() && text.trim() == text && !text.starts_with('"') && !has_command(text)
+    !text.is_empty() && text.trim() == text && !text.starts_with('"') && !has_control_character(text)
 }
 
 fn quoted_if(key: &str, is_unclear: bool) -> Cow<'_, str> {
-    if is_unclear || key.is_empty() || key.starts_with(['"', '{']) || has_command(key) {
+    if is_unclear || key.is_empty() || key.starts_with(['"', '{']) || has_control_character(key) {
         return Cow::Owned(json(&string_to_json(key)));
     }
     Cow::Borrowed(key)
@@ -30,7 +30,7 @@ fn quoted_if(key: &str, is_unclear: bool) -> Cow<'_, str> {
 
 /// Returns JSON on one line. It has the same meaning.
 pub(super) fn json(text: &str) -> String {
-    if !has_command(text) {
+    if !has_control_character(text) {
         return text.to_owned();
     }
     // Within strings, JSON has no plain line breaks and tabs.
@@ -49,7 +49,7 @@ pub(super) fn for_terminal(output: &[u8]) -> Vec<u8> {
 
 /// Escapes control characters as JSON does, so that JSON stays JSON.
 fn escaped(text: &str, is_kept: impl Fn(char) -> bool) -> Cow<'_, str> {
-    let is_escaped = |c: char| is_command(c) && !is_kept(c);
+    let is_escaped = |c: char| is_control_character(c) && !is_kept(c);
     if !text.contains(is_escaped) {
         return Cow::Borrowed(text);
     }
@@ -83,7 +83,7 @@ mod tests {
     fn json_keeps_its_meaning_on_one_line() {
         let text = "{\r\n\t\"a\": \"\u{9b}2J\"\n}";
         let shown = json(text);
-        assert!(!shown.contains(is_command), "{shown}");
+        assert!(!shown.contains(is_control_character), "{shown}");
         let read = |text: &str| serde_json::from_str::<serde_json::Value>(text).unwrap();
         assert_eq!(read(&shown), read(text));
     }
