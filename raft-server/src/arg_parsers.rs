@@ -12,7 +12,7 @@ pub(crate) fn port(text: &str) -> Result<u16, String> {
 
 /// Parses a timeout, and returns it in milliseconds.
 pub(crate) fn timeout_ms(text: &str) -> Result<u64, String> {
-    let millis = u64::try_from(raft_common::system::text::duration(text)?.as_millis()).ok();
+    let millis = u64::try_from(raft_common::system::setting_text::duration(text)?.as_millis()).ok();
     let millis = millis.filter(|millis| (1..=3_600_000).contains(millis));
     millis.ok_or_else(|| "a timeout is from 1ms to 1h".to_owned())
 }

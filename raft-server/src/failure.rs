@@ -3,7 +3,7 @@
 use std::fmt::Display;
 use std::io::{self, Write};
 
-use raft_common::system::text::without_secrets;
+use raft_common::system::secrets::without_secrets;
 use raft_node::core::describe::is_control_character;
 
 /// The key does not exist, or a condition does not hold. Also used when a node fails after it has started.

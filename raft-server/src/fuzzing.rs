@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 
-use raft_common::system::text::trim_setting;
+use raft_common::system::setting_text::trim_setting;
 use raft_node::Config;
 use raft_node::core::types::NodeId;
 

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use raft_common::system::text::variable;
+use raft_common::system::setting_text::variable;
 use raft_node::client::import::{Import, ImportError, Imported, Progress};
 use raft_node::client::{ClientTls, Consistency, split_endpoints};
 

@@ -6,7 +6,7 @@ use std::thread;
 use std::time::Duration;
 
 use clap::Args;
-use raft_common::system::text::variable;
+use raft_common::system::setting_text::variable;
 use raft_node::config::{Storage, Tls, TlsMode};
 use raft_node::core::types::NodeId;
 use raft_node::machine::Machine;

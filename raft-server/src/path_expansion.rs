@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use clap::builder::{OsStringValueParser, TypedValueParser};
-use raft_common::system::text::trim_setting;
+use raft_common::system::setting_text::trim_setting;
 
 /// Parses a path. As in a shell, `~` is the home directory and `$NAME` an environment variable.
 ///

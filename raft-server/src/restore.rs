@@ -5,7 +5,7 @@ use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use raft_common::system::text::variable;
+use raft_common::system::setting_text::variable;
 use raft_node::config::{is_unspecified, split_address};
 use raft_node::core::parts::Address;
 use raft_node::core::types::NodeId;

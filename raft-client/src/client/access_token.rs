@@ -8,7 +8,9 @@ use std::str::FromStr;
 
 use hyper::header::HeaderValue;
 
-use raft_common::system::text::{self, shown_path, trim_path, trim_setting};
+use raft_common::system::secrets::shown_path;
+use raft_common::system::setting_text::{self, trim_path, trim_setting};
+use raft_common::system::text;
 
 /// The longest token.
 const MAX_LEN: usize = 512;
@@ -46,7 +48,7 @@ impl Token {
     /// # Errors
     /// When the variable or the file does not contain a token.
     pub fn from_environment() -> Result<Option<Token>, TokenError> {
-        let variable = |name: &str| text::variable(name).filter(|value| !value.is_empty());
+        let variable = |name: &str| setting_text::variable(name).filter(|value| !value.is_empty());
         if let Some(value) = variable("RAFT_TOKEN") {
             return Token::read(&value.to_string_lossy(), "the token in RAFT_TOKEN").map(Some);
         }

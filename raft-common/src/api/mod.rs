@@ -3,6 +3,7 @@
 pub mod encoding_check;
 pub mod floats;
 pub mod job_queue;
+pub mod lease_id;
 pub mod protocol;
 pub mod rows;
 pub mod value;

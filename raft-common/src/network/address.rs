@@ -5,7 +5,7 @@ use std::net::Ipv6Addr;
 
 use raft_core::types::NodeId;
 
-use crate::system::text::without_secrets;
+use crate::system::secrets::without_secrets;
 
 /// A text that is not `HOST:PORT`.
 #[derive(Debug, thiserror::Error)]

@@ -1,11 +1,15 @@
-//! What nodes and clients need from the operating system: threads and text files.
+//! What nodes and clients need from the operating system: threads, text and settings.
 
 pub mod background;
+pub mod characters;
 pub mod in_flight;
+pub mod secrets;
+pub mod setting_text;
 pub mod single_flight;
 #[cfg(any(test, feature = "testing"))]
 pub mod test_clock;
 pub mod text;
+pub mod text_stream;
 pub mod threads;
 
 /// Returns the wall clock's time, in microseconds since 1970.

@@ -4,7 +4,7 @@ use std::fmt::{self, Display};
 
 use raft_common::api::protocol::ErrorCause;
 use raft_common::network::tls::TlsError;
-use raft_common::system::text::shown_path;
+use raft_common::system::secrets::shown_path;
 use raft_core::kv::{KeyValue, Refusal};
 use raft_core::message::LevelTooLow;
 use raft_core::replica::TaskRefused;

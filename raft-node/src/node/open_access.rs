@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use raft_common::system::text::{trim_setting, variable};
+use raft_common::system::setting_text::{trim_setting, variable};
 use tokio::time::sleep;
 
 use super::{Node, ReadOptions};

@@ -6,7 +6,7 @@ use std::str::FromStr;
 
 use hyper::Uri;
 
-use raft_common::system::text::shown;
+use raft_common::system::secrets::shown;
 
 /// Whether clients need a token.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

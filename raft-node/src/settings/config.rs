@@ -15,7 +15,7 @@ pub use crate::settings::limits::Limits;
 pub use raft_common::network::address::documented_cluster;
 use raft_common::network::address::{self, InvalidAddress, is_host_name, is_ipv6};
 pub use raft_common::network::tls::{Tls, TlsMode};
-use raft_common::system::text::without_secrets;
+use raft_common::system::secrets::without_secrets;
 
 /// The highest [`Config::max_value_bytes`].
 pub const MAX_VALUE_BYTES: usize = 8 << 20;

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
 
-use raft_common::system::text::shown;
+use raft_common::system::secrets::shown;
 
 use crate::settings::config::{
     Config, Storage, TlsMode, documented_cluster, is_unspecified, parse_addresses, parse_host, parse_peers,
@@ -101,7 +101,7 @@ impl Setting {
             |_| format!("{text:?} is not a whole number in range: give only digits, without a unit");
         match self.kind {
             Kind::Number(place) => *place(config) = text.parse().map_err(not_a_number)?,
-            Kind::Time(place) => *place(config) = raft_common::system::text::duration(text)?,
+            Kind::Time(place) => *place(config) = raft_common::system::setting_text::duration(text)?,
             Kind::Switch(set) => set(config, switch(text)?),
             Kind::Path(_) if text.is_empty() => return Err("must not be empty".to_owned()),
             Kind::Path(set) => set(config, text.into()),

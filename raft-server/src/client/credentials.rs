@@ -4,7 +4,7 @@ use std::convert::Infallible;
 use std::path::PathBuf;
 
 use clap::Args;
-use raft_common::system::text::{trim_setting, variable};
+use raft_common::system::setting_text::{trim_setting, variable};
 use raft_node::client::{ClientTls, Credentials, Token};
 
 use crate::failure::Failure;

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use raft_common::system::text::{has_control_character, has_whitespace};
+use raft_common::system::characters::{has_control_character, has_whitespace};
 use raft_node::core::describe::is_control_character;
 use raft_node::value::string_to_json;
 

@@ -28,7 +28,6 @@ mod shell;
 mod status;
 pub(crate) mod stdio;
 mod tokens;
-mod utf8_input;
 mod value_type;
 mod watch;
 

@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::time::Duration;
 
-use raft_common::system::text::variable;
+use raft_common::system::setting_text::variable;
 use raft_node::client::Credentials;
 use raft_node::core::types::NodeId;
 use raft_node::dashboard::StandaloneDashboard;

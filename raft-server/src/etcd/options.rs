@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 
-use raft_common::system::text::trim_setting;
+use raft_common::system::setting_text::trim_setting;
 use raft_node::settings::switch;
 
 use crate::settings::etcd_flags::{EtcdFlag, Handling, split_flag};

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
-use raft_common::system::text::variable;
+use raft_common::system::setting_text::variable;
 use raft_node::ServerOptions;
 use raft_node::config::{MAX_VALUE_BYTES, Storage, TlsMode, is_loopback, split_address};
 use raft_node::core::types::NodeId;

@@ -5,7 +5,9 @@ use std::ffi::OsString;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use raft_common::system::text::{self, shown, trim_setting};
+use raft_common::system::secrets::shown;
+use raft_common::system::setting_text::trim_setting;
+use raft_common::system::text;
 
 use super::file::read_file;
 use super::{CONFIG, SETTINGS};

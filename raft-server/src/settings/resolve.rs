@@ -49,7 +49,8 @@ impl SettingLayers {
             builder.config_mut().storage = storage;
         }
         self.check_tls(&builder.config().tls, builder.options())?;
-        let drain_delay = self.read("drain-delay", raft_common::system::text::duration)?.unwrap_or_default();
+        let drain_delay =
+            self.read("drain-delay", raft_common::system::setting_text::duration)?.unwrap_or_default();
         Ok(NodeSettings { builder, log: self.log()?, drain_delay })
     }
 

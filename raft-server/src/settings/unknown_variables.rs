@@ -2,7 +2,7 @@
 
 use std::ffi::OsString;
 
-use raft_common::system::text::trim_setting;
+use raft_common::system::setting_text::trim_setting;
 
 use super::SETTINGS;
 

@@ -24,7 +24,8 @@ use super::identity::{MemberVerifier, covers_host, name_of_node, nodes_in};
 use super::pem::{certificates, private_key};
 use super::server_configs::ServerConfigs;
 use super::settings::{ClientTls, IdentityRules, Tls};
-use crate::system::text::{shown_path, trim_path, variable};
+use crate::system::secrets::shown_path;
+use crate::system::setting_text::{trim_path, variable};
 use crate::system::threads::spawn_inside;
 
 const LOG_TARGET: &str = "raft_node::network::tls::files";

@@ -3,7 +3,8 @@
 use std::path::PathBuf;
 use std::str::FromStr;
 
-use crate::system::text::{shown, trim_path, variable};
+use crate::system::secrets::shown;
+use crate::system::setting_text::{trim_path, variable};
 
 /// Whether a node uses TLS.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

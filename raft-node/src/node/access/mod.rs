@@ -17,7 +17,7 @@ pub(crate) use node_tokens::NodeTokens;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use raft_common::api::protocol::ErrorCause::{NoToken, UnknownCommonName};
-use raft_common::system::text::TOKEN_BYTES;
+use raft_common::system::secrets::TOKEN_BYTES;
 use raft_core::access::TokenRole;
 use ring::digest::{SHA256, digest};
 use subtle::ConstantTimeEq as _;

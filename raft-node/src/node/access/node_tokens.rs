@@ -7,7 +7,9 @@
 use std::path::Path;
 
 use hyper::header::HeaderValue;
-use raft_common::system::text::{self, is_created_token, trim_setting};
+use raft_common::system::secrets::is_created_token;
+use raft_common::system::setting_text::trim_setting;
+use raft_common::system::text;
 use raft_core::types::NodeId;
 use ring::hmac::{HMAC_SHA256, Key, sign, verify};
 

@@ -92,7 +92,7 @@ pub(super) struct Leases {
 /// Reads the lease in a path.
 fn named(text: &str) -> Result<LeaseId, RequestError> {
     let detail = |reason| wrong(format!("{text:?} in the path is no lease: {reason}"));
-    raft_common::system::text::lease_id(text).map_err(detail).and_then(lease_id)
+    raft_common::api::lease_id::parse(text).map_err(detail).and_then(lease_id)
 }
 
 /// `POST /api/leases`.

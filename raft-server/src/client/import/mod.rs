@@ -7,6 +7,7 @@ mod writer;
 use std::io::{Cursor, Read as _};
 use std::path::Path;
 
+use raft_common::system::text_stream;
 use raft_node::client::Client;
 use raft_node::config::MAX_VALUE_BYTES;
 use raft_node::core::kv::KEY_OVERHEAD;
@@ -17,7 +18,6 @@ use raft_node::store::{Consistency, Store, Txn};
 
 use super::args::{ImportArgs, OutputFormat};
 use super::stdio::{open, print, unreadable};
-use super::utf8_input;
 use crate::failure::Failure;
 use crate::progress::Progress;
 use summary::Summary;
@@ -54,7 +54,7 @@ fn read_records(file: &Path) -> Result<Vec<Record>, Failure> {
         ));
     }
     let mut text =
-        utf8_input::open(Cursor::new(start).chain(source)).map_err(|error| unreadable(&name, &error))?;
+        text_stream::open(Cursor::new(start).chain(source)).map_err(|error| unreadable(&name, &error))?;
     export_format::read(&mut text, MAX_VALUE_BYTES).map_err(Failure::usage)
 }
 

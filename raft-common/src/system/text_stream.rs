@@ -2,7 +2,9 @@
 
 use std::io::{self, BufRead, BufReader, Cursor, ErrorKind, Read};
 
-use raft_common::system::text::{Decoder, DecoderResult, Encoding, NotText, UTF_8};
+use encoding_rs::{Decoder, DecoderResult, Encoding, UTF_8};
+
+use super::text::NotText;
 
 /// The longest byte-order mark.
 const MARK_BYTES: u64 = 3;
@@ -15,7 +17,7 @@ const CHUNK_BYTES: usize = 64 << 10;
 ///
 /// # Errors
 /// When the input cannot be read.
-pub(super) fn open(mut from: impl Read + Send + 'static) -> io::Result<Box<dyn BufRead + Send>> {
+pub fn open(mut from: impl Read + Send + 'static) -> io::Result<Box<dyn BufRead + Send>> {
     // Stop at the end of a line, because the other program may wait for a response before it sends more. A
     // larger buffer would swallow the bytes that follow.
     let mut head = Vec::new();
