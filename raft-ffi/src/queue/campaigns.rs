@@ -4,11 +4,12 @@ use std::future::pending;
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
+use raft_node::REVOKE_TIMEOUT;
+use raft_node::blocking::{Failure, FailureCode, Lock, LockOptions, Value};
+use raft_node::lock::queue::check_name;
 use tokio::sync::oneshot;
 
 use super::{Output, Queue};
-use crate::REVOKE_TIMEOUT;
-use crate::blocking::{Failure, FailureCode, Lock, LockOptions, Value};
 
 /// How long dropping a queue waits for its contenders to leave.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -21,17 +22,16 @@ pub(super) struct CampaignHandle {
     task: mpsc::Receiver<()>,
 }
 
-#[doc(hidden)]
 impl Queue {
     /// Waits for a lock. One event delivers it, and the last one reports why the wait or the lock has ended.
-    pub fn campaign(
+    pub(crate) fn campaign(
         &self,
         name: &str,
         value: Value,
         options: LockOptions,
         tag: usize,
     ) -> Result<(), Failure> {
-        crate::lock::queue::check_name(name)?;
+        check_name(name)?;
         let target = (self.target)()?;
         let reporter = self.events.admit(tag, name.len() + value.len())?;
         let name = name.to_owned();
@@ -72,7 +72,7 @@ impl Queue {
     }
 
     /// Ends the watches and campaigns that have this tag, and releases their locks.
-    pub fn cancel(&self, tag: usize) {
+    pub(crate) fn cancel(&self, tag: usize) {
         self.unwatch(tag);
         let mut campaigns = self.campaigns.lock();
         for cancel in campaigns.iter_mut().filter(|it| it.tag == tag).filter_map(|it| it.cancel.take()) {

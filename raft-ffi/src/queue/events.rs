@@ -1,15 +1,13 @@
 //! The events of a queue, and the limits on its memory.
 
-#[cfg(unix)]
 use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use raft_core::types::LogIndex;
+use raft_node::blocking::{Failure, FailureCode, Item, Leadership, Lock, Mailbox};
+use raft_node::core::types::LogIndex;
+use raft_node::store::{Changed, Changes, KeyValue, OperationResult, RangeResponse, TxnResponse};
 use tokio::sync::watch;
-
-use crate::blocking::{Failure, FailureCode, Item, Leadership, Lock, Mailbox};
-use crate::store::{Changed, Changes, KeyValue, OperationResult, RangeResponse, TxnResponse};
 
 /// A queue refuses further calls while so many are under way or unread,
 const MAX_CALLS: usize = 10_000;
@@ -20,18 +18,18 @@ const PAUSE_AT_EVENTS: usize = 1000;
 /// or while these hold so many bytes. This is less than [`MAX_BYTES`], so that watches do not delay calls.
 const PAUSE_AT_BYTES: usize = 4 << 20;
 
-/// What a call has brought.
+/// The result of a call.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Outcome {
+pub(crate) enum Outcome {
     /// The key was set at this revision.
     Written(LogIndex),
     /// The key has this value.
     Found(Item),
     /// The key with this name is not set.
     NotSet(String),
-    /// The answer of a state machine.
-    Answer(Bytes),
-    /// The answer to a request, in JSON.
+    /// The response of a state machine.
+    Response(Bytes),
+    /// The response to a request, in JSON.
     Json(String),
     /// The leader has changed.
     Leadership(Leadership),
@@ -39,16 +37,14 @@ pub enum Outcome {
 
 /// The result of a call, or a change that a watch reports.
 #[derive(Debug)]
-#[doc(hidden)]
-pub struct Completion {
-    pub tag: usize,
-    pub output: Result<Output, Failure>,
-    pub more: bool,
+pub(crate) struct Completion {
+    pub(crate) tag: usize,
+    pub(crate) output: Result<Output, Failure>,
+    pub(crate) more: bool,
 }
 
 #[derive(Debug)]
-#[doc(hidden)]
-pub enum Output {
+pub(crate) enum Output {
     Outcome(Outcome),
     Range(RangeResponse),
     Txn(TxnResponse),
@@ -76,7 +72,7 @@ impl Completion {
             Ok(Output::Outcome(outcome)) => match outcome {
                 Outcome::Written(_) | Outcome::Leadership(_) => 0,
                 Outcome::Found(item) => item.value.len(),
-                Outcome::Answer(result) => result.len(),
+                Outcome::Response(result) => result.len(),
                 Outcome::NotSet(text) | Outcome::Json(text) => text.len(),
             },
             Ok(Output::Range(range)) => of_items(&range.items),
@@ -166,7 +162,6 @@ impl Events {
     }
 }
 
-#[cfg(unix)]
 impl AsFd for Events {
     fn as_fd(&self) -> BorrowedFd<'_> {
         self.mailbox.as_fd()

@@ -8,9 +8,8 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use raft_fork::sync::Mutex;
+use raft_node::node::Key;
 use tokio::sync::watch;
-
-use crate::node::Key;
 
 /// The last group of each key that has calls in flight.
 #[derive(Default)]

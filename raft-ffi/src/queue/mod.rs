@@ -1,4 +1,4 @@
-//! Calls that return at once, for the event loops of other languages. One thread carries out all calls of a
+//! Calls that return at once, for the program's event loop. One thread carries out all calls of a
 //! [`Queue`]. Their results are events, and a descriptor is readable while events wait.
 
 mod campaigns;
@@ -10,7 +10,6 @@ mod tests;
 mod watches;
 
 use std::fmt;
-#[cfg(unix)]
 use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::Arc;
 use std::thread::JoinHandle;
@@ -19,32 +18,30 @@ use std::time::Duration;
 use raft_common::system::threads;
 use raft_fork::ForkGuard;
 use raft_fork::sync::Mutex;
+use raft_node::blocking::{Client, Failure, FailureCode, NodeView, WatchRequest};
+use raft_node::node::Key;
+use raft_node::store::{Range, Store, Txn};
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::{Instant, timeout_at};
 
-use super::{Client, Failure, FailureCode, Node, WatchRequest};
-use crate::node::Key;
-use crate::store::{Range, Store, Txn};
 use campaigns::CampaignHandle;
 use events::{EventSender, Events};
 use key_ordering::{KeyOrdering, OrderTicket};
 use target::Target;
 
-pub use events::Outcome;
-#[doc(hidden)]
-pub use events::{Completion, Output};
-pub use target::Job;
+pub(crate) use events::{Completion, Outcome, Output};
+pub(crate) use target::Job;
 
 /// The most calls that run at a time. Together with the limit on unread events, this bounds the memory for
-/// answers.
+/// responses.
 const MAX_RUNNING: usize = 256;
 
 /// The calls of an event loop on a node or a client. Each call has a tag, which its events repeat.
 ///
 /// Dropping it gives up the calls under way, and waits for its thread. A forked child must neither use nor
 /// drop it.
-pub struct Queue {
+pub(crate) struct Queue {
     target: Box<dyn Fn() -> Result<Target, Failure> + Send + Sync>,
     events: Arc<Events>,
     order: Arc<KeyOrdering>,
@@ -56,22 +53,21 @@ pub struct Queue {
 }
 
 impl Queue {
-    /// Creates a queue for the node that `running` returns at each call. So the node may be restarted.
+    /// Creates a queue for an embedded node, which may be restarted. [`NodeView::stop`] ends its calls, too.
     ///
     /// # Errors
-    /// `System` if there is no thread or no descriptor.
-    pub fn of_node(
-        running: impl Fn() -> Result<Arc<Node>, Failure> + Send + Sync + 'static,
-    ) -> Result<Queue, Failure> {
-        Queue::new(move || Ok(Target::of_node(&*running()?)))
+    /// `System` if there is no thread or no descriptor; `ShuttingDown` if the view or client was stopped.
+    pub(crate) fn of_node(view: NodeView) -> Result<Queue, Failure> {
+        view.waiter().check_running()?;
+        Queue::new(move || Ok(Target::of_node(view.node()?.inner().clone(), Arc::clone(view.waiter()))))
     }
 
     /// Creates a queue with the settings of a client, and connections of its own. It may outlive the client.
     /// [`Client::stop`] ends its calls, too.
     ///
     /// # Errors
-    /// As [`Queue::of_node`]; `ShuttingDown` if the client was stopped.
-    pub fn of_client(client: &Client) -> Result<Queue, Failure> {
+    /// As [`Queue::of_node`].
+    pub(crate) fn of_client(client: &Client) -> Result<Queue, Failure> {
         let waiter = Arc::clone(&client.waiter);
         waiter.check_running()?;
         let target = Target::of_client(client.inner().clone(), Arc::clone(&waiter));
@@ -96,20 +92,20 @@ impl Queue {
     ///
     /// # Errors
     /// `BadRequest`, `ShuttingDown`, or `Overloaded` if the queue is full. There is no event then.
-    pub fn begin(&self, job: Job, tag: usize) -> Result<(), Failure> {
+    pub(crate) fn begin(&self, job: Job, tag: usize) -> Result<(), Failure> {
         let is_read = matches!(job, Job::Get { .. });
         self.submit(job.key()?, is_read, job.bytes(), tag, |store| async {
             Ok(job.execute(store).await?.into())
         })
     }
 
-    #[doc(hidden)]
-    pub fn range(&self, range: Range, tag: usize) -> Result<(), Failure> {
+    /// As [`Queue::begin`], for a range.
+    pub(crate) fn range(&self, range: Range, tag: usize) -> Result<(), Failure> {
         self.submit(None, true, 0, tag, |store| async move { store.range(range).await.map(Output::Range) })
     }
 
-    #[doc(hidden)]
-    pub fn txn(&self, txn: Txn, tag: usize) -> Result<(), Failure> {
+    /// As [`Queue::begin`], for a transaction.
+    pub(crate) fn txn(&self, txn: Txn, tag: usize) -> Result<(), Failure> {
         self.submit(None, false, txn.size_in_bytes()?, tag, |store| async move {
             store.txn(txn).await.map(Output::Txn)
         })
@@ -146,7 +142,7 @@ impl Queue {
     /// Begins to watch keys. The first event without a failure has no changes: it says that the watch has
     /// begun. After an event that reports an outage, the watch resumes and misses nothing since then. It
     /// pauses while many events are unread.
-    pub fn watch_changes(&self, request: WatchRequest, tag: usize) -> Result<(), Failure> {
+    pub(crate) fn watch_changes(&self, request: WatchRequest, tag: usize) -> Result<(), Failure> {
         self.follow(Subject::Keys(request), tag)
     }
 
@@ -154,7 +150,7 @@ impl Queue {
     ///
     /// # Errors
     /// As [`Queue::begin`].
-    pub fn watch_leadership(&self, tag: usize) -> Result<(), Failure> {
+    pub(crate) fn watch_leadership(&self, tag: usize) -> Result<(), Failure> {
         self.follow(Subject::Leadership, tag)
     }
 
@@ -183,12 +179,12 @@ impl Queue {
     }
 
     /// Ends the watches of keys and of leadership that have this tag. Their last event is `Interrupted`.
-    pub fn unwatch(&self, tag: usize) {
+    fn unwatch(&self, tag: usize) {
         self.watches.lock().retain(|(other, _)| *other != tag);
     }
 
     /// Takes the oldest event, without waiting. The descriptor stays readable until this returns `None`.
-    pub fn take_completion(&self) -> Option<Completion> {
+    pub(crate) fn take_completion(&self) -> Option<Completion> {
         self.events.take()
     }
 }
@@ -228,7 +224,6 @@ async fn wait_to_begin<'a>(
     }
 }
 
-#[cfg(unix)]
 impl AsFd for Queue {
     fn as_fd(&self) -> BorrowedFd<'_> {
         self.events.as_fd()

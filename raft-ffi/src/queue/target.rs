@@ -3,19 +3,17 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use raft_node::blocking::wait::Waiter;
+use raft_node::blocking::{Failure, Request, Value, check_request};
+use raft_node::client::Client;
+use raft_node::node::{Key, Node};
+use raft_node::store::Store;
 
 use super::events::Outcome;
-use crate::blocking::wait::Waiter;
-use crate::blocking::{Failure, Request, Value};
-use crate::client::Client;
-use crate::embedded::parse_key;
-use crate::node::{Key, Node};
-use crate::server::endpoints::in_process::InProcessRequest;
-use crate::store::Store;
 
 /// A call with one result.
 #[derive(Debug)]
-pub enum Job {
+pub(crate) enum Job {
     /// Sets a key.
     Set {
         /// The key.
@@ -35,12 +33,12 @@ pub enum Job {
         /// The command.
         command: Bytes,
     },
-    /// Asks a state machine.
+    /// Queries a state machine.
     Query {
         /// Its name, or `None` for the default object.
         on: Option<String>,
-        /// The question.
-        question: Bytes,
+        /// The query.
+        query: Bytes,
     },
     /// Sends a [`Request`] of the HTTP API. A client offers the same ones as a node.
     Request {
@@ -56,8 +54,8 @@ impl Job {
         Ok(match self {
             Job::Set { key, value } => Outcome::Written(store.set(&key, value).await?.revision),
             Job::Get { key } => store.get(&key).await?.map_or(Outcome::NotSet(key), Outcome::Found),
-            Job::Propose { on, command } => Outcome::Answer(store.propose(on.as_deref(), command).await?),
-            Job::Query { on, question: query } => Outcome::Answer(store.query(on.as_deref(), query).await?),
+            Job::Propose { on, command } => Outcome::Response(store.propose(on.as_deref(), command).await?),
+            Job::Query { on, query } => Outcome::Response(store.query(on.as_deref(), query).await?),
             Job::Request { line, json } => Outcome::Json(store.request(parse(&line, &json)?).await?),
         })
     }
@@ -65,13 +63,15 @@ impl Job {
     /// Checks what can be checked at once. Returns the key of a set or a get.
     pub(super) fn key(&self) -> Result<Option<Key>, Failure> {
         match self {
-            Job::Set { key, .. } | Job::Get { key } => parse_key(key).map(Some),
+            Job::Set { key, .. } | Job::Get { key } => {
+                Key::new(key).map(Some).map_err(|error| Failure::bad_request(error.to_string()))
+            }
             Job::Propose { on, .. } | Job::Query { on, .. } if on.as_deref() == Some("") => {
                 Err(Failure::bad_request("the name of the state machine is empty: give a name, or none"))
             }
             Job::Propose { .. } | Job::Query { .. } => Ok(None),
             Job::Request { line, json } => {
-                InProcessRequest::new(parse(line, json)?)?;
+                check_request(parse(line, json)?)?;
                 Ok(None)
             }
         }
@@ -82,7 +82,7 @@ impl Job {
         match self {
             Job::Set { key, value } => key.len() + value.len(),
             Job::Get { key } => key.len(),
-            Job::Propose { command: data, .. } | Job::Query { question: data, .. } => data.len(),
+            Job::Propose { command: data, .. } | Job::Query { query: data, .. } => data.len(),
             Job::Request { line, json } => line.len() + json.len(),
         }
     }
@@ -119,9 +119,8 @@ pub(super) enum LeadershipSource {
 }
 
 impl Target {
-    pub(super) fn of_node(node: &crate::blocking::Node) -> Target {
-        let leadership = LeadershipSource::Node(node.inner().clone());
-        Target { store: node.calls.store(), leadership, waiter: Arc::clone(&node.waiter) }
+    pub(super) fn of_node(node: Node, waiter: Arc<Waiter>) -> Target {
+        Target { store: node.store(), leadership: LeadershipSource::Node(node), waiter }
     }
 
     pub(super) fn of_client(client: Client, waiter: Arc<Waiter>) -> Target {

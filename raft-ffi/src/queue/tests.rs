@@ -2,12 +2,14 @@
 
 use std::time::Instant;
 
+use raft_node::NodeBuilder;
+use raft_node::blocking::{Call, Node, Value, watch_request};
+use raft_node::client::ClientConfig;
+use raft_node::config::{Config, Storage, parse_peers};
+use raft_node::machine::Machine;
+use tokio::net::TcpSocket;
+
 use super::*;
-use crate::NodeBuilder;
-use crate::blocking::{Call, Value, watch_request};
-use crate::client::ClientConfig;
-use crate::machine::Machine;
-use crate::settings::config::Config;
 
 const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -18,7 +20,7 @@ fn node() -> Arc<Node> {
 
 fn queue_of(node: &Arc<Node>) -> Queue {
     let node = Arc::clone(node);
-    Queue::of_node(move || Ok(Arc::clone(&node))).unwrap()
+    Queue::of_node(NodeView::new(move || Ok(Arc::clone(&node))).unwrap()).unwrap()
 }
 
 fn until<T>(mut found: impl FnMut() -> Option<T>) -> T {
@@ -93,7 +95,7 @@ fn a_full_queue_refuses_calls_until_events_are_taken() {
 #[test]
 fn calls_wait_while_large_responses_are_unread() {
     let queue = queue_of(&node());
-    queue.events.admit(0, 0).unwrap().finish(Ok(Outcome::Answer(vec![0; 64 << 20].into()).into()));
+    queue.events.admit(0, 0).unwrap().finish(Ok(Outcome::Response(vec![0; 64 << 20].into()).into()));
     queue.begin(get("k"), 1).unwrap();
     std::thread::sleep(Duration::from_millis(500));
     assert_eq!(queue.events.unread(), 1);
@@ -152,10 +154,24 @@ fn nodes_and_clients_offer_the_same_requests() {
     }
 }
 
+/// Returns a free port. Linux lets a node listen beside the socket, which keeps other programs away.
+fn reserve_port() -> (u16, Option<TcpSocket>) {
+    let socket = TcpSocket::new_v4().unwrap();
+    socket.set_reuseaddr(true).unwrap();
+    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    (socket.local_addr().unwrap().port(), cfg!(target_os = "linux").then_some(socket))
+}
+
 #[test]
 fn a_watch_that_begins_without_a_leader_waits_for_one() {
     let dir = tempfile::tempdir().unwrap();
-    let mut configs = crate::machine::tests::cluster(&["a", "b"], dir.path());
+    let (a, _reservation) = reserve_port();
+    let (b, _reservation) = reserve_port();
+    let mut configs = [("a", a), ("b", b)].map(|(id, port)| Config {
+        peers: parse_peers(&format!("a=127.0.0.1:{a},b=127.0.0.1:{b}")).unwrap(),
+        storage: Storage::Directory(dir.path().join(id)),
+        ..Config::new(id.parse().unwrap(), port)
+    });
     configs[0].request_timeout = Duration::from_millis(300);
     let node = Arc::new(
         NodeBuilder::new(configs[0].clone()).start_blocking(Machine::store(), Call::default()).unwrap(),

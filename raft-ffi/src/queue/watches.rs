@@ -2,18 +2,17 @@
 
 use std::time::Duration;
 
-use raft_core::kv::Changes;
-use raft_core::types::Term;
+use raft_node::blocking::{Failure, Leadership, WatchRequest};
+use raft_node::client::{Client, Status};
+use raft_node::core::kv::Changes;
+use raft_node::core::types::Term;
+use raft_node::node::{Node, RequestError};
 use tokio::time::sleep;
 
 use super::events::{EventSender, Outcome, Output};
 use super::target::{LeadershipSource, Target};
-use crate::api::error::RequestError;
-use crate::blocking::{Failure, Leadership, WatchRequest};
-use crate::client::{Client, Status};
-use crate::node::Node;
 
-/// How long a watch pauses after an outage, and between a client's questions for the leader.
+/// How long a watch pauses after an outage, and between a client's queries for the leader.
 const PAUSE: Duration = Duration::from_millis(250);
 /// How long a client waits for a node to name the leader.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);

@@ -3,7 +3,6 @@
 use std::fmt;
 use std::sync::Arc;
 
-use super::queue::Queue;
 use super::wait::Waiter;
 use super::{Failure, Node};
 
@@ -29,11 +28,9 @@ impl NodeView {
         Ok(Arc::new((self.running)()?.view(&self.waiter)))
     }
 
-    /// As [`Queue::of_client`].
-    pub fn queue(&self) -> Result<Queue, Failure> {
-        self.waiter.check_running()?;
-        let view = self.clone();
-        Queue::of_node(move || view.node())
+    /// Returns the waiter that [`NodeView::stop`] stops.
+    pub fn waiter(&self) -> &Arc<Waiter> {
+        &self.waiter
     }
 
     /// As [`Client::stop`](super::Client::stop).
