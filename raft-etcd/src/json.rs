@@ -55,10 +55,17 @@ pub fn to_stream_line(message: &dyn Json) -> Vec<u8> {
 /// # Errors
 /// `InvalidArgument`, with the field or the place that is wrong.
 pub fn from_slice<T: Json + Default>(text: &[u8]) -> Result<T, Error> {
+    let mut message = T::default();
+    read_text(&mut message, text)?;
+    Ok(message)
+}
+
+/// Is not generic, so that it is optimised also for `raft-server`.
+fn read_text(message: &mut dyn Json, text: &[u8]) -> Result<(), Error> {
     if text.trim_ascii().is_empty() {
-        return Ok(T::default());
+        return Ok(());
     }
-    from_value(&serde_json::from_slice(text).map_err(invalid)?)
+    read_object(message, &serde_json::from_slice(text).map_err(invalid)?).map_err(invalid)
 }
 
 /// Reads the first message of a stream, and returns it with its length. Returns `None` if it is not complete.

@@ -25,6 +25,7 @@ mod path_expansion;
 #[cfg(feature = "playground")]
 mod playground;
 mod progress;
+mod quota;
 mod recover;
 mod replay;
 mod restore;

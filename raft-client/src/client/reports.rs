@@ -100,18 +100,6 @@ pub struct ObjectReadiness {
     pub starting: bool,
 }
 
-/// The size of the store and its limits: `GET /api/quota`.
-#[doc(hidden)]
-#[derive(Clone, Copy, Debug, Default, Deserialize)]
-#[serde(default)]
-#[non_exhaustive]
-pub struct Quota {
-    pub keys: usize,
-    pub max_keys: Option<usize>,
-    pub bytes: usize,
-    pub max_bytes: Option<usize>,
-}
-
 /// A custom state machine.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]

@@ -1,6 +1,7 @@
 //! Sends a write under its number in the client's session, and opens the session.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -14,7 +15,7 @@ use super::connection::{ApiResponse, JSON};
 use super::failover::CallOutcome;
 use super::retry_state::RetryState;
 use super::session::{OPEN_SESSION_TIMEOUT, SequenceGuard};
-use super::{Client, ClientError};
+use super::{Client, ClientError, wire};
 
 /// How often a write starts again with a new session, because the cluster does not know the old one.
 const MAX_SESSIONS_PER_WRITE: usize = 3;
@@ -26,6 +27,15 @@ const OPEN_SESSION_GRACE: Duration = Duration::from_millis(20);
 pub(super) type SessionAttempts = Arc<Mutex<Option<Arc<RetryState>>>>;
 
 impl Client {
+    /// Sends the body of `POST /api/txn`. Also returns whether it was rejected because the store is full,
+    /// which no error distinguishes from a request that is too large.
+    #[doc(hidden)]
+    pub async fn transact_json(&self, body: Bytes) -> (Result<(), ClientError>, bool) {
+        let retry = self.retry_state();
+        let result = self.write(&retry, Method::POST, "/api/txn".to_owned(), JSON, body).await;
+        (result.and_then(wire::text).map(drop), retry.is_store_full.load(Ordering::Relaxed))
+    }
+
     pub(super) async fn write(
         &self,
         retry: &RetryState,

@@ -7,10 +7,10 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use raft_core::kv::MAX_TTL;
+use raft_node::core::kv::MAX_TTL;
 use tokio::time::{Instant, sleep};
 
-use super::ImportError;
+use super::run::ImportError;
 use super::source::Source;
 use super::target::Target;
 
@@ -58,7 +58,7 @@ impl<'a> LeaseCopier<'a> {
 
     /// Copies those of these leases that the cluster lacks and etcd still has.
     pub(super) async fn copy(&self, ids: impl Iterator<Item = i64>) -> Result<(), ImportError> {
-        let missing = ids.filter(|id| *id != 0 && !self.contains(*id)).collect();
+        let missing = ids.filter(|id| !self.contains(*id)).collect();
         each(missing, async |id| {
             if let Some(time) = self.source.granted_ttl(id).await? {
                 let copied = CopiedLease { time: time.min(MAX_TTL), renewed_at: Instant::now() };

@@ -1,12 +1,12 @@
 //! Checks etcd's data against the cluster's limits.
 
-use std::cmp::Reverse;
-
-use raft_core::kv::{KEY_OVERHEAD, Key};
+use raft_etcd::import::{sort_by_value_size, total_size};
 use raft_etcd::messages::KeyValue;
+use raft_node::core::kv::{KEY_OVERHEAD, Key};
 
-use super::ImportError;
+use super::run::ImportError;
 use super::target::{Target, shown, too_large};
+use crate::quota::Quota;
 
 /// Checks that the cluster accepts all items. `replaced` is the number of keys that they replace.
 pub(super) async fn check(
@@ -34,7 +34,7 @@ pub(super) async fn check(
             by_size.push(item);
         }
     }
-    by_size.sort_by_key(|item| Reverse(item.value.len()));
+    sort_by_value_size(&mut by_size);
     let refused = count_too_large(target, &by_size).await?;
     found.extend(by_size.into_iter().take(refused).map(too_large));
     found.extend(store_limits(target, items, replaced).await);
@@ -59,10 +59,9 @@ async fn count_too_large(target: &Target<'_>, by_size: &[&KeyValue]) -> Result<u
 /// Compares the items with the limits of the whole store.
 async fn store_limits(target: &Target<'_>, items: &[KeyValue], replaced: usize) -> Vec<String> {
     // Without a quota, the writes find out whether they fit.
-    let quota = target.client.quota().await.ok().flatten().unwrap_or_default();
+    let quota = Quota::read(target.client).await.ok().flatten().unwrap_or_default();
     let keys = items.len() + quota.keys.saturating_sub(replaced);
-    let bytes: usize =
-        items.iter().map(|item| item.key.len() + item.value.len() + KEY_OVERHEAD as usize).sum();
+    let bytes = total_size(items) + items.len() * KEY_OVERHEAD as usize;
     // The size of the replaced keys is not known.
     let bytes = bytes + if replaced == 0 { quota.bytes } else { 0 };
     let mut found = Vec::new();

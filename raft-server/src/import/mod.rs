@@ -1,4 +1,16 @@
 //! `raft-server import`: copies the keys and leases of a running etcd into a cluster.
+//!
+//! `source` reads etcd through its JSON gateway, in `pages`, and `target` writes to the cluster. `copier`
+//! decides what to write, and `leases` keeps the copied leases alive meanwhile. The computations for each key
+//! are in `raft_etcd::import`.
+
+mod copier;
+mod leases;
+mod limits;
+mod pages;
+mod run;
+mod source;
+mod target;
 
 use std::cell::Cell;
 use std::path::PathBuf;
@@ -6,13 +18,13 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use raft_common::system::setting_text::variable;
-use raft_node::client::import::{Import, ImportError, Imported, Progress};
 use raft_node::client::{ClientTls, Consistency, split_endpoints};
 
 use crate::client::{ConnectionArgs, args};
 use crate::failure::{EXIT_INTERRUPTED, Failure, one_line, print_stderr, print_stdout};
 use crate::path_expansion;
 use crate::signals::Signals;
+use run::{Import, ImportError, Imported, Progress};
 
 /// How often the progress is shown.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);

@@ -1,67 +1,50 @@
-//! Copies the keys and leases of a running etcd into a cluster, for `raft-server import`. It may change with
-//! any release.
-//!
-//! `source` reads etcd through its JSON gateway, `pages` keeps those reads small, and `target` writes to the
-//! cluster. `copier` decides what to write, and `leases` keeps the copied leases alive meanwhile.
-
-mod copier;
-mod leases;
-mod limits;
-mod pages;
-mod source;
-mod target;
+//! Runs an import: its settings, progress and errors.
 
 use std::time::Duration;
 
 use raft_common::api::protocol::ErrorCause;
+use raft_node::client::{Client, ClientError, ClientTls};
+use raft_node::{Failure, FailureCode};
 
-use super::{Client, ClientError, ClientTls};
-use copier::Copier;
-use leases::LeaseCopier;
-use source::Source;
-use target::Target;
+use super::copier::Copier;
+use super::leases::LeaseCopier;
+use super::source::Source;
+use super::target::Target;
 
 /// What to import.
-#[derive(Clone)]
-pub struct Import {
+pub(super) struct Import {
     /// etcd's members, as `HOST:PORT` or as URLs.
-    pub endpoints: Vec<String>,
+    pub(super) endpoints: Vec<String>,
     /// The TLS settings for etcd.
-    pub tls: Option<ClientTls>,
+    pub(super) tls: Option<ClientTls>,
     /// The name and password of etcd's user.
-    pub user: Option<(String, String)>,
+    pub(super) user: Option<(String, String)>,
     /// Only keys that start with this; empty for all.
-    pub prefix: String,
+    pub(super) prefix: String,
     /// Whether the cluster may have such keys already. Those that etcd lacks are deleted.
-    pub replace: bool,
+    pub(super) replace: bool,
     /// Whether to raise the cluster's revision above etcd's. If that is impossible, nothing is copied.
-    pub bump_revision: bool,
+    pub(super) bump_revision: bool,
     /// How long to try each request to etcd.
-    pub timeout: Duration,
-}
-
-impl std::fmt::Debug for Import {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Import").field("prefix", &self.prefix).finish_non_exhaustive()
-    }
+    pub(super) timeout: Duration,
 }
 
 /// The result of an import.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Imported {
+pub(super) struct Imported {
     /// The number of keys.
-    pub keys: usize,
+    pub(super) keys: usize,
     /// The number of leases.
-    pub leases: usize,
+    pub(super) leases: usize,
     /// The number of the cluster's earlier keys that were deleted, because etcd lacks them.
-    pub deleted: usize,
+    pub(super) deleted: usize,
     /// The keys are as etcd had them at this revision.
-    pub revision: i64,
+    pub(super) revision: i64,
 }
 
 /// What an import reports while it runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Progress {
+pub(super) enum Progress {
     /// The progress of reading etcd's keys.
     Read {
         /// The keys so far.
@@ -92,7 +75,7 @@ pub enum Progress {
 
 /// Why an import failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum ImportError {
+pub(super) enum ImportError {
     /// An argument is invalid, or etcd or the cluster refuses a request.
     #[error("{0}")]
     Refused(String),
@@ -107,18 +90,26 @@ pub enum ImportError {
     Overtaken(&'static str),
 }
 
-impl From<ClientError> for ImportError {
-    fn from(error: ClientError) -> ImportError {
-        let text = format!("the cluster: {error}");
-        match &error {
-            _ if error.is(ErrorCause::TlsRequired) => ImportError::Refused(
+impl From<Failure> for ImportError {
+    fn from(failure: Failure) -> ImportError {
+        use FailureCode::{BadRequest, Compacted, Forbidden, LeaseNotFound, TooLarge, Unauthorized};
+        let text = format!("the cluster: {failure}");
+        match failure.code {
+            _ if ErrorCause::of(&failure.message) == Some(ErrorCause::TlsRequired) => ImportError::Refused(
                 "the cluster speaks TLS only: name the certificate of its authority in RAFT_TLS_CA".into(),
             ),
-            // A new cluster responds with 409 until it has reached its cluster version.
-            ClientError::Problem { status: 409 | 429 | 500.., .. } => ImportError::Unavailable(text),
-            ClientError::Problem { .. } | ClientError::InvalidInput(_) => ImportError::Refused(text),
+            BadRequest | Compacted | Forbidden | LeaseNotFound | TooLarge | Unauthorized => {
+                ImportError::Refused(text)
+            }
+            // This includes `Conflict`, with which a new cluster responds until it has its cluster version.
             _ => ImportError::Unavailable(text),
         }
+    }
+}
+
+impl From<ClientError> for ImportError {
+    fn from(error: ClientError) -> ImportError {
+        Failure::from(error).into()
     }
 }
 
@@ -129,7 +120,7 @@ impl Import {
     /// # Errors
     /// See [`ImportError`]. The checks of the cluster's keys and limits come before the first write. While
     /// the import follows, it waits through outages.
-    pub async fn run(
+    pub(super) async fn run(
         &self,
         cluster: &Client,
         follow_until: Option<&dyn Fn() -> bool>,

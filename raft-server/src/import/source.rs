@@ -1,27 +1,27 @@
 //! Reads keys, leases and changes from etcd, through its JSON gateway.
 
 use std::cell::{Cell, RefCell};
+use std::io;
 use std::time::Duration;
 
 use bytes::Bytes;
 use http_body_util::BodyExt as _;
-use hyper::Method;
+use http_body_util::combinators::BoxBody;
 use hyper::header::{AUTHORIZATION, HeaderMap, HeaderValue};
 use raft_common::network::tls::{Connector, TlsAdvice};
-use raft_core::kv::Keys;
 use raft_etcd::Error;
+use raft_etcd::import::{end_of_prefix, parse_watch_line};
 use raft_etcd::json::{self, Json};
 use raft_etcd::messages::{
     AuthenticateRequest, AuthenticateResponse, Empty, Event, LeaseLeasesResponse, LeaseTimeToLiveRequest,
     LeaseTimeToLiveResponse, RangeRequest, RangeResponse, ResponseHeader, WatchCreateRequest, WatchRequest,
     WatchResponse,
 };
+use raft_node::client::{HttpEndpoint, TransportError};
 use serde_json::Value;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::{Import, ImportError};
-use crate::client::api_request::{ApiRequest, Idempotency};
-use crate::client::connection::{Endpoint, JSON, StreamedBody, TransportError};
+use super::run::{Import, ImportError};
 
 pub(super) const RANGE: &str = "/v3/kv/range";
 
@@ -46,7 +46,7 @@ pub(super) struct Source {
 }
 
 struct Member {
-    endpoint: Endpoint,
+    endpoint: HttpEndpoint,
     /// Whether it has responded to a request, so that TLS is not the cause of a failure.
     has_responded: Cell<bool>,
 }
@@ -68,7 +68,7 @@ impl Source {
         if import.endpoints.is_empty() || import.endpoints.iter().any(|endpoint| endpoint.contains('@')) {
             return Err(refused(&"write each member as HOST:PORT or as a URL, and a user in --user"));
         }
-        let endpoints = import.endpoints.iter().map(|text| Endpoint::parse(text, &connector));
+        let endpoints = import.endpoints.iter().map(|text| HttpEndpoint::parse(text, &connector));
         let members = endpoints
             .map(|endpoint| endpoint.map(|endpoint| Member { endpoint, has_responded: Cell::new(false) }));
         let members = members.collect::<Result<_, _>>().map_err(|error| refused(&error))?;
@@ -122,9 +122,9 @@ impl Source {
         let member = &self.members[self.current.get()];
         let headers = self.headers.borrow().clone().unwrap_or_default();
         let end = Instant::now() + WATCH_IDLE_TIMEOUT;
-        let request = build_request("/v3/watch", &request, &headers).to_request(end);
         let response =
-            member.endpoint.open(request, end).await.map_err(|lost| transport_error(member, lost))?;
+            member.endpoint.post_streamed("/v3/watch", &headers, json::to_vec(&request), end).await;
+        let response = response.map_err(|lost| transport_error(member, lost))?;
         if !response.status().is_success() {
             let refused = TransportError::MaybeSent(format!("a watch gets {}", response.status()));
             return Err(transport_error(member, refused));
@@ -187,26 +187,18 @@ impl Source {
     ) -> Result<T, ImportError> {
         let end = Instant::now() + self.timeout / self.members.len() as u32;
         let Some(user) = &self.user else {
-            return exchange(member, &build_request(path, request, &HeaderMap::new()), end).await;
+            return exchange(member, path, request, &HeaderMap::new(), end).await;
         };
         let headers = self.headers.borrow().clone();
         if let Some(headers) = headers {
-            match exchange(member, &build_request(path, request, &headers), end).await {
+            match exchange(member, path, request, &headers, end).await {
                 Err(ImportError::Refused(reason)) if is_about_token(&reason) => {}
                 result => return result,
             }
         }
         let headers = log_in(member, user, end).await?;
         self.headers.replace(Some(headers.clone()));
-        exchange(member, &build_request(path, request, &headers), end).await
-    }
-}
-
-/// Returns the first key after all that have a prefix, if there is one.
-pub(super) fn end_of_prefix(prefix: &[u8]) -> Option<Bytes> {
-    match Keys::starting_with(prefix) {
-        Keys::Range { to, .. } => to,
-        Keys::One(_) => None,
+        exchange(member, path, request, &headers, end).await
     }
 }
 
@@ -214,7 +206,7 @@ pub(super) fn end_of_prefix(prefix: &[u8]) -> Option<Bytes> {
 async fn log_in(member: &Member, user: &AuthenticateRequest, end: Instant) -> Result<HeaderMap, ImportError> {
     let mut headers = HeaderMap::new();
     let given: AuthenticateResponse =
-        match exchange(member, &build_request("/v3/auth/authenticate", user, &headers), end).await {
+        match exchange(member, "/v3/auth/authenticate", user, &headers, end).await {
             Err(ImportError::Refused(reason)) if reason.ends_with(&*Error::AUTH_NOT_ENABLED.text) => {
                 return Ok(headers);
             }
@@ -226,18 +218,16 @@ async fn log_in(member: &Member, user: &AuthenticateRequest, end: Instant) -> Re
     Ok(headers)
 }
 
-fn build_request<'a>(path: &str, request: &dyn Json, headers: &'a HeaderMap) -> ApiRequest<'a> {
-    let request = ApiRequest::new(Method::POST, path.to_owned(), Some(JSON), json::to_vec(request).into());
-    ApiRequest { max_timeout_ms: None, idempotency: Some(Idempotency::Headers(headers)), ..request }
-}
-
 async fn exchange<T: Json + Default>(
     member: &Member,
-    request: &ApiRequest<'_>,
+    path: &str,
+    request: &dyn Json,
+    headers: &HeaderMap,
     end: Instant,
 ) -> Result<T, ImportError> {
     let endpoint = &member.endpoint;
-    let response = endpoint.exchange(request, end).await.map_err(|lost| transport_error(member, lost))?;
+    let response = endpoint.post(path, headers, json::to_vec(request), end).await;
+    let response = response.map_err(|lost| transport_error(member, lost))?;
     member.has_responded.set(true);
     if response.status == 200 {
         return json::from_slice(&response.body).map_err(|error| protocol_error(endpoint, &error));
@@ -245,14 +235,14 @@ async fn exchange<T: Json + Default>(
     let document: Value = serde_json::from_slice(&response.body).unwrap_or_default();
     let start = String::from_utf8_lossy(&response.body[..response.body.len().min(200)]);
     let message = document["message"].as_str().unwrap_or(start.trim());
-    let detail = format!("etcd at {}: {message}", endpoint.address);
+    let detail = format!("etcd at {}: {message}", endpoint.address());
     Err(match response.status {
         _ if message == Error::COMPACTED.text => COMPACTED,
         _ if message == Error::USER_EMPTY.text => ImportError::Refused(format!("{detail}: give --user")),
         _ if message.starts_with("CommonName of client") => ImportError::Refused(format!(
             "etcd at {} has users, and its JSON gateway then refuses certificates with a common name: give \
              --user, and a --cert whose subject has no CN",
-            endpoint.address
+            endpoint.address()
         )),
         // A member may be behind the one that gave the revision.
         _ if message == Error::FUTURE.text => ImportError::Unavailable(detail),
@@ -277,16 +267,16 @@ fn transport_error(member: &Member, lost: TransportError) -> ImportError {
     let may_need_tls =
         !endpoint.has_tls() && !has_responded.get() && !matches!(lost, TransportError::NotSent(_));
     let advice = if may_need_tls { ". If it speaks TLS, use https:// and --cacert" } else { "" };
-    ImportError::Unavailable(format!("etcd at {}: {lost}{advice}", endpoint.address))
+    ImportError::Unavailable(format!("etcd at {}: {lost}{advice}", endpoint.address()))
 }
 
-fn protocol_error(endpoint: &Endpoint, error: &dyn std::fmt::Display) -> ImportError {
-    ImportError::Refused(format!("{} does not answer like etcd: {error}", endpoint.address))
+fn protocol_error(endpoint: &HttpEndpoint, error: &dyn std::fmt::Display) -> ImportError {
+    ImportError::Refused(format!("{} does not answer like etcd: {error}", endpoint.address()))
 }
 
 /// A stream of changes. Each line is a message with whole revisions.
 pub(super) struct Watch {
-    body: StreamedBody,
+    body: BoxBody<Bytes, io::Error>,
     unread: Vec<u8>,
     /// The number of unread bytes that are known to contain no newline.
     searched: usize,
@@ -326,10 +316,7 @@ fn events_in(line: &[u8]) -> Result<Vec<Event>, ImportError> {
     let ended = |reason: &dyn std::fmt::Display| {
         ImportError::Unavailable(format!("etcd's watch has ended: {reason}"))
     };
-    let document: Value = serde_json::from_slice(line).map_err(|error| ended(&error))?;
-    let Some(result) = document.get("result") else { return Err(ended(&document["error"]["message"])) };
-    let response: WatchResponse = json::from_value(result).map_err(|error| ended(&error))?;
-    match response {
+    match parse_watch_line(line).map_err(|reason| ended(&reason))? {
         WatchResponse { compact_revision: 1.., .. } => Err(COMPACTED),
         WatchResponse { canceled: true, cancel_reason, .. } => Err(ended(&cancel_reason)),
         WatchResponse { events, .. } => Ok(events),

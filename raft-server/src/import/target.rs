@@ -1,50 +1,20 @@
 //! Writes keys and leases to the cluster.
 
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use hyper::Method;
-use raft_core::kv::Key;
+use raft_etcd::import::{Write, size_check_body, transaction_body};
 use raft_etcd::messages::KeyValue;
+use raft_node::client::{Client, ClientError};
+use raft_node::core::kv::Key;
+use raft_node::store::{self, Range, Request};
+use raft_node::{Failure, FailureCode};
 use serde_json::{Value, json};
 
-use super::ImportError;
-use crate::client::connection::JSON;
-use crate::client::{Client, ClientError, Request, wire};
+use super::run::ImportError;
 
-/// A change of one key.
-#[derive(Clone, Debug)]
-pub(super) enum Write {
-    Put(KeyValue),
-    Delete(Bytes),
-}
-
-impl Write {
-    pub(super) fn key(&self) -> &Bytes {
-        match self {
-            Write::Put(KeyValue { key, .. }) | Write::Delete(key) => key,
-        }
-    }
-
-    /// The length of key and value.
-    pub(super) fn size(&self) -> usize {
-        match self {
-            Write::Put(item) => item.key.len() + item.value.len(),
-            Write::Delete(key) => key.len(),
-        }
-    }
-
-    fn operation(&self) -> Value {
-        let key = STANDARD.encode(self.key());
-        let Write::Put(item) = self else { return json!({"delete": {"key_base64": key}}) };
-        let lease = Some(item.lease).filter(|lease| *lease != 0);
-        let value = STANDARD.encode(&item.value);
-        json!({"set": {"key_base64": key, "value": {"$base64": value}, "lease": lease}})
-    }
-}
+/// The maximum number of keys that one request lists.
+const PAGE_KEYS: usize = 10_000;
 
 /// Shows the beginning of a key.
 pub(super) fn shown(key: &[u8]) -> String {
@@ -64,10 +34,25 @@ pub(super) struct Target<'a> {
 }
 
 impl Target<'_> {
+    /// Returns the first `limit` keys with a prefix. Each page has its own revision, so that other clients'
+    /// writes cannot make a long listing fail.
+    pub(super) async fn keys(&self, prefix: &str, limit: usize) -> Result<Vec<Bytes>, ImportError> {
+        let mut keys: Vec<Bytes> = Vec::new();
+        loop {
+            let count = PAGE_KEYS.min(limit - keys.len());
+            let after = keys.last().cloned().unwrap_or_default();
+            let range = Range::new(store::prefix(prefix)).keys_only().limit(count as u32).after(after);
+            let page = self.client.store().range(range).await?;
+            keys.extend(page.items.into_iter().map(|item| item.key));
+            if !page.more || keys.len() >= limit {
+                return Ok(keys);
+            }
+        }
+    }
+
     /// Whether the cluster accepts a value of this size. The store stays as it is.
     pub(super) async fn accepts(&self, item: &KeyValue) -> Result<bool, ImportError> {
-        let write = Write::Put(KeyValue { lease: 0, ..item.clone() });
-        let (result, is_store_full) = self.transact(&json!({"else": [write.operation()]})).await;
+        let (result, is_store_full) = self.client.transact_json(size_check_body(item)).await;
         match result {
             // A node checks the value before the store's quota.
             Err(ClientError::Problem { status: 413, .. }) => Ok(is_store_full),
@@ -79,8 +64,7 @@ impl Target<'_> {
     pub(super) async fn write(&self, writes: &[Write]) -> Result<(), ImportError> {
         let mut parts = vec![writes];
         while let Some(part) = parts.pop() {
-            let operations: Vec<Value> = part.iter().map(Write::operation).collect();
-            let (result, is_store_full) = self.transact(&json!({"then": operations})).await;
+            let (result, is_store_full) = self.client.transact_json(transaction_body(part)).await;
             match (result, part) {
                 // The node's message is about the request, which has the value in base64.
                 (Err(ClientError::Problem { status: 413, .. }), [Write::Put(item)])
@@ -96,7 +80,11 @@ impl Target<'_> {
                     let (first, second) = part.split_at(part.len() / 2);
                     parts.extend([second, first]);
                 }
-                (Err(error), _) if is_lease_missing(&error) => return Err(LEASE_LOST),
+                (Err(ClientError::Problem { code, .. }), _)
+                    if code == FailureCode::LeaseNotFound.as_str() =>
+                {
+                    return Err(LEASE_LOST);
+                }
                 (result, _) => result?,
             }
         }
@@ -107,13 +95,16 @@ impl Target<'_> {
     pub(super) async fn bump_revision(&self, revision: u64, mark_compacted: bool) -> Result<(), ImportError> {
         let body = json!({"revision": revision, "mark_compacted": mark_compacted});
         match self.post("/api/bump_revision", &body).await {
-            Err(ClientError::Problem { status: 403 | 404 | 409, detail, .. }) => {
-                Err(ImportError::Refused(format!(
-                    "nothing was copied, because the cluster's revision cannot be raised above etcd's \
-                     ({detail}). That needs the role admin and cluster version 6. If no client has stored a \
+            // A node without this endpoint responds with 404, which is a `BadRequest`.
+            Err(Failure {
+                code: FailureCode::Forbidden | FailureCode::BadRequest | FailureCode::Conflict,
+                message,
+                ..
+            }) => Err(ImportError::Refused(format!(
+                "nothing was copied, because the cluster's revision cannot be raised above etcd's \
+                     ({message}). That needs the role admin and cluster version 6. If no client has stored a \
                      revision, give --no-revision-bump"
-                )))
-            }
+            ))),
             result => Ok(result?),
         }
     }
@@ -121,7 +112,7 @@ impl Target<'_> {
     /// Creates a lease, unless an earlier attempt has.
     pub(super) async fn grant(&self, id: i64, time: Duration) -> Result<(), ImportError> {
         match self.post("/api/leases", &json!({"lease": id, "ttl_ms": time.as_millis() as u64})).await {
-            Err(error @ ClientError::Problem { status: 409, .. }) => {
+            Err(error) if error.code == FailureCode::Conflict => {
                 let exists = self.keep(id).await?;
                 if exists { Ok(()) } else { Err(error.into()) }
             }
@@ -131,41 +122,25 @@ impl Target<'_> {
 
     /// Renews a lease. Returns whether it exists.
     pub(super) async fn keep(&self, id: i64) -> Result<bool, ImportError> {
-        match self
-            .client
-            .send_request(Request::Post { path: &format!("/api/leases/{id}/keep"), json: "" })
-            .await
-        {
-            Err(error) if is_lease_missing(&error) => Ok(false),
+        let path = &format!("/api/leases/{id}/keep");
+        match self.client.store().request(Request::Post { path, json: "" }).await {
+            Err(error) if error.code == FailureCode::LeaseNotFound => Ok(false),
             result => Ok(result.map(|_| true)?),
         }
     }
 
     /// Ends a lease, if it exists.
     pub(super) async fn revoke(&self, id: i64) -> Result<(), ImportError> {
-        match self.client.send_request(Request::Delete { path: &format!("/api/leases/{id}") }).await {
-            Err(error) if !is_lease_missing(&error) => Err(error.into()),
+        match self.client.store().request(Request::Delete { path: &format!("/api/leases/{id}") }).await {
+            Err(error) if error.code != FailureCode::LeaseNotFound => Err(error.into()),
             _ => Ok(()),
         }
     }
 
-    /// Sends a transaction. Also returns whether it was rejected because the store is full. Every release
-    /// that has transactions sends that reason.
-    async fn transact(&self, body: &Value) -> (Result<(), ClientError>, bool) {
-        let retry = self.client.retry_state();
-        let body = body.to_string().into();
-        let result = self.client.write(&retry, Method::POST, "/api/txn".to_owned(), JSON, body).await;
-        (result.and_then(wire::text).map(drop), retry.is_store_full.load(Ordering::Relaxed))
-    }
-
-    async fn post(&self, path: &str, body: &Value) -> Result<(), ClientError> {
-        self.client.send_request(Request::Post { path, json: &body.to_string() }).await.map(drop)
+    async fn post(&self, path: &str, body: &Value) -> Result<(), Failure> {
+        self.client.store().request(Request::Post { path, json: &body.to_string() }).await.map(drop)
     }
 }
 
 pub(super) const LEASE_LOST: ImportError =
     ImportError::Overtaken("a copied lease has expired in the cluster");
-
-fn is_lease_missing(error: &ClientError) -> bool {
-    matches!(error, ClientError::Problem { code, .. } if code == "lease_not_found")
-}

@@ -43,20 +43,21 @@ async fn a_proxy_may_add_as_many_headers_to_an_upgrade_as_to_other_responses() {
 async fn listings_continue_after_a_full_page() {
     for count in around(10_000) {
         let server = MockServer::start(move |_, seen| {
-            let is_first = seen.line.contains("after=0") || seen.line.contains("after_base64=&");
+            let is_first = seen.line.contains("after=0") || !seen.line.contains("after");
             let page = (1..=count).skip(if is_first { 0 } else { 10_000 }).take(10_000);
             let body = if seen.line.contains("/api/leases") {
                 let lease = |id| json!({ "lease": id, "ttl_ms": 1, "remaining_ms": 1 });
                 json!({ "leases": Vec::from_iter(page.map(lease)) })
             } else {
                 let key = |id| json!({ "key": format!("{id}"), "revision": 1, "created": 1, "version": 1 });
-                json!({ "items": Vec::from_iter(page.map(key)), "more": is_first && count > 10_000 })
+                let more = is_first && count > 10_000;
+                json!({ "items": Vec::from_iter(page.map(key)), "count": 0, "more": more, "revision": 1 })
             };
             Reaction::Respond(200, "", body.to_string().leak())
         })
         .await;
         let client = client(&[&server.address], 1).with_timeout(TIMEOUT);
         assert_eq!(client.store().list_leases().await.unwrap().len(), count);
-        assert_eq!(client.binary_keys("", 20_000).await.unwrap().len(), count);
+        assert_eq!(client.store().range(Keys::all()).await.unwrap().items.len(), count);
     }
 }

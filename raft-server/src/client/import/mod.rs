@@ -20,6 +20,7 @@ use super::args::{ImportArgs, OutputFormat};
 use super::stdio::{open, print, unreadable};
 use crate::failure::Failure;
 use crate::progress::Progress;
+use crate::quota::Quota;
 use summary::Summary;
 
 /// The size of a transaction. A node with the default limits accepts it, also in Base64.
@@ -136,7 +137,7 @@ async fn check_quota(
     records: &[Record],
     if_absent: bool,
 ) -> Result<(), Failure> {
-    let Some(quota) = client.quota().await.map_err(raft_node::Failure::from)? else { return Ok(()) };
+    let Some(quota) = Quota::read(client).await.map_err(raft_node::Failure::from)? else { return Ok(()) };
     let excess = |max: Option<usize>, used, added: usize| {
         max.map_or(0, |max| added.saturating_sub(max.saturating_sub(used)))
     };
