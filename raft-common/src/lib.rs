@@ -3,5 +3,6 @@
 #![forbid(unsafe_code)]
 
 pub mod api;
+pub mod export_format;
 pub mod network;
 pub mod system;

@@ -1,4 +1,4 @@
-//! Reads the format of `raft-server client export`. It may change with any release.
+//! Reads the format of `raft-server client export`.
 //!
 //! The CLI's own crate is not optimised, so its loops over every byte of a file are here.
 
@@ -8,7 +8,7 @@ mod record;
 pub use reader::read;
 pub use record::Record;
 
-use super::Keys;
+use raft_core::kv::Keys;
 
 /// Returns the size of the keys and values, with an overhead for each record.
 #[must_use]

@@ -3,10 +3,10 @@
 use std::collections::HashMap;
 use std::io::Read;
 
-use raft_common::system::text::NotText;
 use serde_json::value::RawValue;
 
 use super::record::{self, Record, without_position};
+use crate::system::text::NotText;
 
 /// How much of a file is read at once.
 const CHUNK_BYTES: usize = 2 << 20;

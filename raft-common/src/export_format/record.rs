@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use raft_common::api::value::{from_json, resembles_bytes};
-use raft_core::kv::{Key, MAX_TTL};
+use bytes::Bytes;
+use raft_core::kv::{Attach, Key, LeaseId, MAX_TTL, Operation, Set, Value};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
-use crate::store::{LeaseId, Op, Value};
+use crate::api::value::{from_json, resembles_bytes};
 
 const EXAMPLE: &str = r#"{"key":"a","value":1}"#;
 
@@ -31,11 +31,10 @@ pub struct Record {
 
 impl Record {
     /// Sets the key, with a new lease if it has a TTL.
-    pub fn operation(&self) -> Op {
-        match self.ttl {
-            Some(ttl) => Op::set_with_ttl(&self.key, self.value.clone(), ttl),
-            None => Op::set(&self.key, self.value.clone()),
-        }
+    pub fn operation(&self) -> Operation {
+        let key = Bytes::copy_from_slice(&self.key);
+        let lease = self.ttl.map_or(Attach::Nothing, |ttl| Attach::New { ttl_ms: ttl.as_millis() as u64 });
+        Operation::Set(Set { key, value: Some(self.value.clone()), lease, previous: false })
     }
 }
 

@@ -2,8 +2,8 @@
 
 use std::collections::VecDeque;
 
+use raft_common::export_format::{Record, key_range};
 use raft_node::Failure;
-use raft_node::store::export_format::{Record, key_range};
 use raft_node::store::{KeyValue, LeaseId, Op, OperationResult, Range, Store, Txn, Value};
 
 use super::{BATCH_BYTES, OPERATION_BYTES};

@@ -7,13 +7,13 @@ mod writer;
 use std::io::{Cursor, Read as _};
 use std::path::Path;
 
+use raft_common::export_format::{self, Record, size};
 use raft_common::system::text_stream;
 use raft_node::client::Client;
 use raft_node::config::MAX_VALUE_BYTES;
 use raft_node::core::kv::KEY_OVERHEAD;
 use raft_node::core::snapshot::{MAX_HEADER_BYTES, Reader, SnapshotError};
 use raft_node::machine::Bytes;
-use raft_node::store::export_format::{self, Record, size};
 use raft_node::store::{Consistency, Store, Txn};
 
 use super::args::{ImportArgs, OutputFormat};
@@ -110,7 +110,8 @@ async fn validate<'a>(
     while let Some(batch) = pending.pop().filter(|batch| !batch.is_empty()) {
         if batch.len() == 1 || size(batch, OPERATION_BYTES) <= BATCH_BYTES {
             // Without conditions, `else` never runs, but its sizes and permissions are checked.
-            let dry_run = batch.iter().map(Record::operation).fold(Txn::new(), Txn::otherwise);
+            let dry_run =
+                batch.iter().map(|record| record.operation().into()).fold(Txn::new(), Txn::otherwise);
             match (store.txn(dry_run).await, batch) {
                 (Ok(_), _) => {
                     accepted.push(batch);

@@ -1,6 +1,6 @@
 //! Reports what an import has done to existing keys.
 
-use raft_node::store::export_format::Record;
+use raft_common::export_format::Record;
 use serde_json::json;
 
 use crate::client::args::{ImportArgs, OutputFormat};
