@@ -4,6 +4,7 @@
 use raft_core::kv::{Refusal, Store};
 use raft_core::types::InvalidNodeId;
 
+use raft_common::api::requests::InvalidRequest;
 use raft_common::api::value::InvalidJson;
 
 /// Why a call on a node or a client failed.
@@ -189,6 +190,12 @@ impl Failure {
 impl From<InvalidJson> for Failure {
     fn from(error: InvalidJson) -> Failure {
         Failure::bad_request(format!("the value {error}"))
+    }
+}
+
+impl From<InvalidRequest> for Failure {
+    fn from(error: InvalidRequest) -> Failure {
+        Failure::bad_request(error.to_string())
     }
 }
 

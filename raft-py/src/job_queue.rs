@@ -1,7 +1,9 @@
 //! The parts of job queues that Python shares with the CLI and the dashboard.
 
 use pyo3::prelude::*;
-use raft_common::api::job_queue;
+use raft_common::api::{Value, job_queue};
+
+use crate::errors::to_py_err;
 
 /// The parts of a queue's keys.
 #[pyclass(frozen, module = "raft_py._native")]
@@ -38,9 +40,18 @@ impl QueueLayout {
         job_queue::is_failed_job(job)
     }
 
-    /// Returns the transaction that retries or discards a failed job.
+    /// Returns the transaction that retries or discards a failed job. It contains the JSON of `retry_value`
+    /// unchanged.
     #[staticmethod]
-    fn resolve_failed_job(queue: &str, job: &str, revision: u64, retry_value: Option<&str>) -> String {
-        job_queue::resolve_failed_job(queue, job, revision, retry_value)
+    fn resolve_failed_job(
+        py: Python<'_>,
+        queue: &str,
+        job: &str,
+        revision: u64,
+        retry_value: Option<String>,
+    ) -> PyResult<String> {
+        let value = retry_value.map(|json| Value::Json(json.into()));
+        job_queue::resolve_failed_job(queue, job, revision, value)
+            .map_err(|error| to_py_err(py, error.into()))
     }
 }

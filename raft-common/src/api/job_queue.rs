@@ -1,7 +1,12 @@
 //! The keys of a job queue, and the rules for failed jobs. Python, the CLI and the dashboard share them.
 //! A job's key is the queue's name, one of the folders below, and the job's ID.
 
-use super::value::string_to_json;
+use bytes::Bytes;
+use raft_core::kv::{
+    Attach, Block, Comparison, Condition, Keys, Operand, Operation, Set, Transaction, Value,
+};
+
+use super::requests::{InvalidRequest, transaction_body};
 
 /// Has the value of a job until it is acknowledged or has failed.
 pub const ITEMS: &str = "/items/";
@@ -51,17 +56,26 @@ pub fn split_key(key: &str) -> Option<(&str, &'static str, &str)> {
 }
 
 /// Returns the body for `POST /api/txn` that removes a failed job, if it still has this revision. With
-/// `retry_value`, its value as JSON, the job returns to its position in the queue.
-#[must_use]
-pub fn resolve_failed_job(queue: &str, id: &str, revision: u64, retry_value: Option<&str>) -> String {
-    let [failed, error, item] =
-        [FAILED, ERRORS, ITEMS].map(|folder| string_to_json(&format!("{queue}{folder}{id}")));
-    let mut conditions = vec![format!(r#"{{"key":{failed},"revision":{{"equal":{revision}}}}}"#)];
-    let mut operations = [failed, error].map(|key| format!(r#"{{"delete":{{"key":{key}}}}}"#)).to_vec();
+/// `retry_value`, the job returns to its position in the queue.
+///
+/// # Errors
+/// When the value is invalid JSON.
+pub fn resolve_failed_job(
+    queue: &str,
+    id: &str,
+    revision: u64,
+    retry_value: Option<Value>,
+) -> Result<String, InvalidRequest> {
+    let key = |folder| Bytes::from(format!("{queue}{folder}{id}"));
+    let equals = |folder, operand| Condition { keys: Keys::One(key(folder)), is: Comparison::Equal, operand };
+    let delete = |folder| Operation::Delete { keys: Keys::One(key(folder)), previous: false };
+    let mut conditions = vec![equals(FAILED, Operand::Revision(revision))];
+    let mut then = vec![delete(FAILED), delete(ERRORS)];
     if let Some(value) = retry_value {
         // If the queue's counter was deleted, another job may have the same ID.
-        conditions.push(format!(r#"{{"key":{item},"absent":true}}"#));
-        operations.push(format!(r#"{{"set":{{"key":{item},"value":{value}}}}}"#));
+        conditions.push(equals(ITEMS, Operand::Version(0)));
+        let set = Set { key: key(ITEMS), value: Some(value), lease: Attach::Nothing, previous: false };
+        then.push(Operation::Set(set));
     }
-    format!(r#"{{"if":[{}],"then":[{}]}}"#, conditions.join(","), operations.join(","))
+    transaction_body(&Transaction { blocks: vec![Block { conditions, then, otherwise: Vec::new() }] })
 }

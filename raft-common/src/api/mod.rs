@@ -5,6 +5,7 @@ pub mod floats;
 pub mod job_queue;
 pub mod lease_id;
 pub mod protocol;
+pub mod requests;
 pub mod rows;
 pub mod value;
 

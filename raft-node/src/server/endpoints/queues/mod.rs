@@ -8,7 +8,6 @@ use std::collections::BTreeSet;
 use raft_common::api::job_queue::{
     FAILED, ID_DIGITS, ID_START, ITEMS, LAST, is_failed_job, resolve_failed_job, split_key,
 };
-use raft_common::api::value::{BytesAs, to_json};
 use raft_core::kv::{Excerpt, Keys, Listing, ListingContent};
 use raft_core::types::LogIndex;
 use serde::{Deserialize, Serialize};
@@ -251,7 +250,7 @@ pub(super) async fn resolve(request: JsonRequest<'_>) -> JsonResult {
     let Some(value) = job.and_then(|job| job.value) else {
         return Err(RequestError::ConditionFailed { current: None });
     };
-    let value = retry.then(|| to_json(&value, BytesAs::Base64));
-    let body = resolve_failed_job(&queue, &id, revision, value.as_deref());
+    let body = resolve_failed_job(&queue, &id, revision, retry.then_some(value))
+        .map_err(|error| RequestError::Invalid(error.to_string()))?;
     store_json::transact(request.node, &body.into(), request.write_options()).await
 }
