@@ -4,8 +4,9 @@ use bytes::Bytes;
 use raft_core::kv::{self, ExcerptPage};
 use raft_core::replica::Outcome;
 
+use super::delete_log::Deletes;
 use super::{
-    Deleted, Item, Key, ListRequest, Node, ReadOptions, RequestError, Value, WriteOptions, Written,
+    AuthorizedNode, Deleted, Item, Key, ListRequest, ReadOptions, RequestError, Value, WriteOptions, Written,
     session_result, unexpected_response,
 };
 
@@ -16,7 +17,7 @@ pub(crate) enum ShortRead {
     TooLong,
 }
 
-impl Node {
+impl AuthorizedNode {
     /// Sets a key. Any node accepts the request and forwards it to the leader. Returns once the write is
     /// committed and applied.
     pub(crate) async fn set_key(
@@ -28,7 +29,7 @@ impl Node {
         check_json(&value)?;
         // A call of `set_parsed` would keep key and value a second time in this future.
         let command = self.encode_set(key, value)?;
-        written(&self.commit(command, &options).await?)
+        written(&self.commit(command, &options, Deletes::Few).await?)
     }
 
     /// Sets a key to a value that was parsed, so that its JSON is valid.
@@ -39,18 +40,18 @@ impl Node {
         options: &WriteOptions,
     ) -> Result<Written, RequestError> {
         let command = self.encode_set(key, value)?;
-        written(&self.commit(command, options).await?)
+        written(&self.commit(command, options, Deletes::Few).await?)
     }
 
     fn encode_set(&self, key: Key, value: Value) -> Result<Bytes, RequestError> {
-        self.check_size("the value", value.len())?;
+        self.node.check_size("the value", value.len())?;
         self.encode(&kv::Command::Set { key, value })
     }
 
-    /// Deletes a key, in the same way as [`Node::set_key`].
+    /// Deletes a key, in the same way as [`AuthorizedNode::set_key`].
     pub(crate) async fn delete_key(&self, key: Key, options: WriteOptions) -> Result<Deleted, RequestError> {
         let command = self.encode(&kv::Command::Delete { key })?;
-        let outcome = self.commit(command, &options).await?;
+        let outcome = self.commit(command, &options, Deletes::Few).await?;
         match answer_of(&outcome)? {
             kv::Answer::Deleted(deleted) => Ok(Deleted { deleted, revision: revision_of(&outcome) }),
             other => Err(unexpected_response(other)),

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use raft_client::client::session::{NoRandomNumbers, SequenceGuard, Sessions};
 
-use super::{ClientId, Node, RequestError, Sequence, SessionStep, WriteOptions, within};
+use super::{AuthorizedNode, ClientId, RequestError, Sequence, SessionStep, WriteOptions, within};
 use crate::api::disconnect::check_client;
 
 /// How often a write retries with a new session because the cluster did not know the old one.
@@ -24,7 +24,7 @@ pub(crate) enum NumberedWriteError {
 }
 
 pub(crate) struct NumberedWrite<'a> {
-    pub(crate) node: &'a Node,
+    pub(crate) node: &'a AuthorizedNode,
     pub(crate) sessions: &'a Sessions,
     pub(crate) deadline: Instant,
     /// How long after the deadline to wait for the node's reason why it could not open a session.
@@ -56,7 +56,7 @@ impl NumberedWrite<'_> {
     /// Without a leader, many writes may wait here for the same session.
     async fn await_session(&self) -> Result<SequenceGuard, NumberedWriteError> {
         let open = |name| open_session(self.node.clone(), name, self.remaining());
-        let ticket = self.sessions.begin(self.node.background(), open);
+        let ticket = self.sessions.begin(self.node.handle().background(), open);
         let ticket =
             within(self.remaining() + self.grace, ticket).await.ok_or(NumberedWriteError::NotSent)?;
         check_client()?;
@@ -69,7 +69,11 @@ impl NumberedWrite<'_> {
 }
 
 /// A failure does not leave the outcome of the write unknown, because the write has not been sent.
-async fn open_session(node: Node, name: String, timeout: Duration) -> Result<(), NumberedWriteError> {
+async fn open_session(
+    node: AuthorizedNode,
+    name: String,
+    timeout: Duration,
+) -> Result<(), NumberedWriteError> {
     let client =
         ClientId::new(name.as_bytes()).map_err(|error| RequestError::Failed { reason: error.to_string() })?;
     node.register_session(client, Some(timeout)).await.map_err(|error| match error {

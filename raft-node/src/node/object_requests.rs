@@ -12,7 +12,9 @@ use raft_core::types::{Level, NodeId};
 use super::delete_log::Deletes;
 use super::inbox::ReportRequest;
 use super::timeouts::{self, within};
-use super::{Explanation, Leadership, Node, ReadOptions, WriteOptions, explain, session_result};
+use super::{
+    AuthorizedNode, Explanation, Leadership, Node, ReadOptions, WriteOptions, explain, session_result,
+};
 use crate::api::Applied;
 use crate::api::disconnect::check_client;
 use crate::api::error::RequestError;
@@ -45,7 +47,7 @@ impl TimeBudget {
     }
 }
 
-impl Node {
+impl AuthorizedNode {
     /// Proposes a command to the object of this name. `None` stands for the default object. Any node
     /// forwards it to the leader. Returns its result, once it is committed and applied.
     pub(crate) async fn propose_command(
@@ -54,22 +56,22 @@ impl Node {
         command: Bytes,
         mut options: WriteOptions,
     ) -> Result<Applied, RequestError> {
-        let object = self.object(on)?;
+        let object = self.node.object(on)?;
         self.caller.check_role(TokenRole::Write)?;
         self.caller.check_all_keys()?;
-        self.check_size("the command", command.len())?;
+        self.node.check_size("the command", command.len())?;
         let since = object.app.as_ref().map_or(Ok(1), |app| (app.since)(&command));
         let since = since.map_err(RequestError::Invalid)?;
         check_not_halted(object)?;
         let _request = object.begin_request();
         if object.current() < since.max(1) {
-            let budget = self.budget(options.timeout);
-            Box::pin(self.wait_for_version(object, since, budget)).await?;
+            let budget = self.node.budget(options.timeout);
+            Box::pin(self.node.wait_for_version(object, since, budget)).await?;
             options.timeout = Some(budget.left());
         }
-        if object.records_outcomes && !self.objects().has_store() {
-            let budget = self.budget(options.timeout);
-            Box::pin(within(LEVEL_TIMEOUT.min(budget.left() / 2), self.objects().store_opens())).await;
+        if object.records_outcomes && !self.node.objects().has_store() {
+            let budget = self.node.budget(options.timeout);
+            Box::pin(within(LEVEL_TIMEOUT.min(budget.left() / 2), self.node.objects().store_opens())).await;
             check_client()?;
             options.timeout = Some(budget.left());
         }
@@ -78,7 +80,7 @@ impl Node {
         let resent = async { Box::pin(self.resend_to_next_leader(object, &command, &options)).await };
         let outcome = tokio::select! {
             biased;
-            outcome = self.commit(command.clone(), &options) => outcome?,
+            outcome = self.commit(command.clone(), &options, Deletes::Few) => outcome?,
             Ok(outcome) = resent, if may_resend => outcome,
             reason = object.until_failed() => {
                 return Err(RequestError::FailedMeanwhile { reason: halt_reason(object, &reason) });
@@ -100,11 +102,146 @@ impl Node {
         command: &Bytes,
         options: &WriteOptions,
     ) -> Result<Outcome, RequestError> {
-        let term = self.leader().term;
+        let term = self.node.leader().term;
         let has_successor = |now: Leadership| now.term > term && now.leader_id.is_some() && !now.is_leader;
-        until(|| object.disk_full().is_some() && has_successor(self.leader())).await;
+        until(|| object.disk_full().is_some() && has_successor(self.node.leader())).await;
         check_client()?;
-        self.commit(command.clone(), options).await
+        self.commit(command.clone(), options, Deletes::Few).await
+    }
+
+    /// Queries the object of this name. `None` stands for the default object.
+    pub(crate) async fn run_query(
+        &self,
+        on: Option<&str>,
+        query: Bytes,
+        options: ReadOptions,
+    ) -> Result<Bytes, RequestError> {
+        let object = self.node.object(on)?;
+        self.caller.check_all_keys()?;
+        self.node.check_size("the query", query.len())?;
+        let _request = object.begin_request();
+        let reply = tokio::select! {
+            biased;
+            reason = object.until_failed() => return Err(halted(object, &reason)),
+            reply = self.query_object(object, query, options) => reply?,
+        };
+        failure(&reply).map_or(Ok(reply), |reason| Err(RequestError::Invalid(reason)))
+    }
+
+    /// Queries an object, whose thread responds after the replica has allowed the read.
+    async fn query_object(
+        &self,
+        object: &RunningObject,
+        query: Bytes,
+        options: ReadOptions,
+    ) -> Result<Bytes, RequestError> {
+        let budget = self.node.budget(options.timeout);
+        // An empty query then only waits until the object is open and has applied the earlier commands.
+        let concurrent = object.concurrent_queries.as_ref();
+        let for_thread = if concurrent.is_some() { Bytes::new() } else { query.clone() };
+        let may_write = self.caller.check_role(TokenRole::Write).is_ok();
+        let Some(mut asked) = object.queries.open(for_thread, may_write, self.node.config().limits.requests)
+        else {
+            self.node.node_metrics().overloaded.add_one();
+            return Err(RequestError::Overloaded);
+        };
+        self.query_machine(object.address.query(&asked.ticket()), options).await?;
+        check_not_removed(object)?;
+        let reply = async {
+            let reply = tokio::select! {
+                biased;
+                Ok(reply) = &mut asked.answer => reply.map_err(|reason| halted(object, &reason))?,
+                _ = self.node.stopped_or_failed() => return Err(self.node.termination_error()),
+                // The thread has applied all that the replica required, and may be busy for a long time.
+                () = until(|| object.is_preparing()), if concurrent.is_some() => Bytes::new(),
+            };
+            let Some(concurrent) = concurrent.filter(|_| !query.is_empty() && failure(&reply).is_none())
+            else {
+                return Ok(reply);
+            };
+            // The fault is not the query's, so clients must retry it on another node.
+            let error = |reason| {
+                if self.node.is_running() {
+                    RequestError::Failed { reason }
+                } else {
+                    self.node.termination_error()
+                }
+            };
+            concurrent.run(|| query).await.unwrap_or_else(|it| Err(it.to_string())).map_err(error)
+        };
+        within(budget.left(), reply).await.unwrap_or(Err(RequestError::ReadTimeout))
+    }
+
+    /// Reads a page of this node's replica. The route has authorized the caller. `request` gets the remaining
+    /// time.
+    pub(crate) async fn inspect_object(
+        &self,
+        object: &RunningObject,
+        request: impl FnOnce(Duration) -> String,
+        options: ReadOptions,
+        accepts_halted: bool,
+    ) -> Result<Bytes, RequestError> {
+        let name = object.name();
+        let budget = self.node.budget(options.timeout);
+        let Some(inspector) = &object.inspector else {
+            let reason =
+                format!("{name} cannot be browsed, because it is written in Rust or C: use `client query`");
+            return Err(RequestError::Invalid(reason));
+        };
+        let options = self.node.check_can_read(options)?;
+        let caught_up = async {
+            match object.concurrent_queries {
+                // This also opens the database.
+                Some(_) => self.query_object(object, Bytes::new(), options).await,
+                None => self.node.pass_query(object.address.nothing(), options).await,
+            }
+        };
+        tokio::select! {
+            biased;
+            _ = object.until_failed() => {}
+            caught_up = caught_up => drop(caught_up?),
+        }
+        // This node may have learned meanwhile that the cluster requires tokens.
+        self.check_admitted()?;
+        check_not_removed(object)?;
+        if object.has_failed() && !accepts_halted {
+            let reason = format!("{name} is halted: choose a replica (--node) to read it anyway");
+            return Err(RequestError::Failed { reason });
+        }
+        let page = within(budget.left(), inspector.run(object, || request(budget.left()).into())).await;
+        page.ok_or(RequestError::ReadTimeout)?
+            .ok_or_else(|| self.node.termination_error())?
+            .map_err(RequestError::Invalid)
+    }
+
+    /// See [`Node::remove_object`].
+    pub(crate) async fn remove_object(&self, name: &str, options: WriteOptions) -> Result<(), RequestError> {
+        self.caller.check_role(TokenRole::Admin)?;
+        self.caller.check_all_keys()?;
+        let address = Address::shared(name).map_err(|invalid| RequestError::Invalid(invalid.to_string()))?;
+        if self.node.objects().default_object().is_some_and(|default_object| default_object.name() == name) {
+            return Err(RequestError::Invalid(format!(
+                "{name} is the default object, which identifies the cluster and cannot be removed"
+            )));
+        }
+        let outcome = self.commit_at_level(address.removal(), options, Deletes::Few).await?;
+        if is_unknown(session_result(&outcome)?) {
+            let running = format!("no object {name}");
+            return Err(RequestError::OtherStateMachine { running, wanted: "another object" });
+        }
+        Ok(())
+    }
+}
+
+impl Node {
+    /// Permanently removes a shared object and its state from the cluster, even if it hangs or has failed.
+    /// Its name cannot be used again. A retry has no further effect.
+    ///
+    /// # Errors
+    /// See [`RequestError`]; `OtherStateMachine` if the cluster has never run such an object, and `Invalid`
+    /// for the default object.
+    pub async fn remove_object(&self, name: &str, options: WriteOptions) -> Result<(), RequestError> {
+        self.as_root().remove_object(name, options).await
     }
 
     /// Waits until the log names an object. Fails if the cluster runs a version before `since`: some members
@@ -191,107 +328,6 @@ impl Node {
         TimeBudget { begun: Instant::now(), limit: timeout.unwrap_or(self.config().request_timeout) }
     }
 
-    /// Queries the object of this name. `None` stands for the default object.
-    pub(crate) async fn run_query(
-        &self,
-        on: Option<&str>,
-        query: Bytes,
-        options: ReadOptions,
-    ) -> Result<Bytes, RequestError> {
-        let object = self.object(on)?;
-        self.caller.check_all_keys()?;
-        self.check_size("the query", query.len())?;
-        let _request = object.begin_request();
-        let reply = tokio::select! {
-            biased;
-            reason = object.until_failed() => return Err(halted(object, &reason)),
-            reply = self.query_object(object, query, options) => reply?,
-        };
-        failure(&reply).map_or(Ok(reply), |reason| Err(RequestError::Invalid(reason)))
-    }
-
-    /// Queries an object, whose thread responds after the replica has allowed the read.
-    async fn query_object(
-        &self,
-        object: &RunningObject,
-        query: Bytes,
-        options: ReadOptions,
-    ) -> Result<Bytes, RequestError> {
-        let budget = self.budget(options.timeout);
-        // An empty query then only waits until the object is open and has applied the earlier commands.
-        let concurrent = object.concurrent_queries.as_ref();
-        let for_thread = if concurrent.is_some() { Bytes::new() } else { query.clone() };
-        let may_write = self.caller.check_role(TokenRole::Write).is_ok();
-        let Some(mut asked) = object.queries.open(for_thread, may_write, self.config().limits.requests)
-        else {
-            self.node_metrics().overloaded.add_one();
-            return Err(RequestError::Overloaded);
-        };
-        self.query_machine(object.address.query(&asked.ticket()), options).await?;
-        check_not_removed(object)?;
-        let reply = async {
-            let reply = tokio::select! {
-                biased;
-                Ok(reply) = &mut asked.answer => reply.map_err(|reason| halted(object, &reason))?,
-                _ = self.stopped_or_failed() => return Err(self.termination_error()),
-                // The thread has applied all that the replica required, and may be busy for a long time.
-                () = until(|| object.is_preparing()), if concurrent.is_some() => Bytes::new(),
-            };
-            let Some(concurrent) = concurrent.filter(|_| !query.is_empty() && failure(&reply).is_none())
-            else {
-                return Ok(reply);
-            };
-            // The fault is not the query's, so clients must retry it on another node.
-            let error = |reason| {
-                if self.is_running() { RequestError::Failed { reason } } else { self.termination_error() }
-            };
-            concurrent.run(|| query).await.unwrap_or_else(|it| Err(it.to_string())).map_err(error)
-        };
-        within(budget.left(), reply).await.unwrap_or(Err(RequestError::ReadTimeout))
-    }
-
-    /// Reads a page of this node's replica. The route has authorized the caller. `request` gets the remaining
-    /// time.
-    pub(crate) async fn inspect_object(
-        &self,
-        object: &RunningObject,
-        request: impl FnOnce(Duration) -> String,
-        options: ReadOptions,
-        accepts_halted: bool,
-    ) -> Result<Bytes, RequestError> {
-        let name = object.name();
-        let budget = self.budget(options.timeout);
-        let Some(inspector) = &object.inspector else {
-            let reason =
-                format!("{name} cannot be browsed, because it is written in Rust or C: use `client query`");
-            return Err(RequestError::Invalid(reason));
-        };
-        let options = self.check_can_read(options)?;
-        let caught_up = async {
-            match object.concurrent_queries {
-                // This also opens the database.
-                Some(_) => self.query_object(object, Bytes::new(), options).await,
-                None => self.pass_query(object.address.nothing(), options).await,
-            }
-        };
-        tokio::select! {
-            biased;
-            _ = object.until_failed() => {}
-            caught_up = caught_up => drop(caught_up?),
-        }
-        // This node may have learned meanwhile that the cluster requires tokens.
-        self.check_admitted()?;
-        check_not_removed(object)?;
-        if object.has_failed() && !accepts_halted {
-            let reason = format!("{name} is halted: choose a replica (--node) to read it anyway");
-            return Err(RequestError::Failed { reason });
-        }
-        let page = within(budget.left(), inspector.run(object, || request(budget.left()).into())).await;
-        page.ok_or(RequestError::ReadTimeout)?
-            .ok_or_else(|| self.termination_error())?
-            .map_err(RequestError::Invalid)
-    }
-
     /// Makes a call of the program that embeds this node, which cannot try another node as a client does. So
     /// if the object is halted and a healthy replica can heal it, this waits for that, and retries. `call`
     /// gets the remaining time. A command must be in a session.
@@ -356,29 +392,6 @@ impl Node {
         }
     }
 
-    /// Permanently removes a shared object and its state from the cluster, even if it hangs or has failed.
-    /// Its name cannot be used again. A retry has no further effect.
-    ///
-    /// # Errors
-    /// See [`RequestError`]; `OtherStateMachine` if the cluster has never run such an object, and `Invalid`
-    /// for the default object.
-    pub async fn remove_object(&self, name: &str, options: WriteOptions) -> Result<(), RequestError> {
-        self.caller.check_role(TokenRole::Admin)?;
-        self.caller.check_all_keys()?;
-        let address = Address::shared(name).map_err(|invalid| RequestError::Invalid(invalid.to_string()))?;
-        if self.objects().default_object().is_some_and(|default_object| default_object.name() == name) {
-            return Err(RequestError::Invalid(format!(
-                "{name} is the default object, which identifies the cluster and cannot be removed"
-            )));
-        }
-        let outcome = self.commit_at_level(address.removal(), options, Deletes::Few).await?;
-        if is_unknown(session_result(&outcome)?) {
-            let running = format!("no object {name}");
-            return Err(RequestError::OtherStateMachine { running, wanted: "another object" });
-        }
-        Ok(())
-    }
-
     /// Waits until each object has caught up once since the start. Returns one that does not in time.
     pub(super) async fn await_replay(&self, timeout: Duration) -> Option<&RunningObject> {
         let behind = || self.objects().iter().find(|object| !object.has_replayed.load(Ordering::Relaxed));
@@ -428,9 +441,7 @@ impl Node {
 
     /// Explains why the event loop does not respond.
     pub(super) fn explain_unresponsive(&self, failure: Option<&str>) -> Explanation {
-        let mut explanation = explain::of_unresponsive(&self.config().node_id, failure, self.objects());
-        self.redact_for_caller(&mut explanation.reasons, &mut explanation.summary);
-        explanation
+        explain::of_unresponsive(&self.config().node_id, failure, self.objects())
     }
 
     /// Returns the names of the objects whose migration has failed, each with the error.

@@ -4,7 +4,8 @@
 use raft_core::event_history::{HistoryEvent, Report};
 
 use super::access::Caller;
-use super::{Node, Reason};
+use super::{AuthorizedNode, Explanation, Reason};
+use crate::api::readiness::StatusReport;
 
 /// The problems whose detail quotes an object's error or SQL, after the first colon.
 const QUOTING_CODES: [&str; 5] =
@@ -36,17 +37,34 @@ pub(crate) fn redact_history(report: &mut Report) {
     }
 }
 
-impl Node {
+impl AuthorizedNode {
+    /// Returns the node's status and readiness, with only what the caller may see.
+    pub(crate) async fn status_report(&self) -> StatusReport {
+        let mut report = self.node.status_report().await;
+        self.redact_for_caller(&mut report.status.problems, &mut String::new());
+        report
+    }
+
+    /// Returns the node's explanation, with only what the caller may see.
+    pub(crate) async fn explain(&self) -> Explanation {
+        self.redact_explanation(self.node.explain().await)
+    }
+
+    pub(super) fn redact_explanation(&self, mut explanation: Explanation) -> Explanation {
+        self.redact_for_caller(&mut explanation.reasons, &mut explanation.summary);
+        explanation
+    }
+
     /// Whether the caller may see the errors of objects. Health checks are anonymous, whoever sends them.
     pub(crate) fn sees_object_errors(&self) -> bool {
         match self.caller {
-            Caller::Nobody => !self.authenticator().needs_token(),
+            Caller::Nobody => !self.node.authenticator().needs_token(),
             _ => self.sees_all_keys(),
         }
     }
 
     /// Redacts this node's problems and their summary, unless the caller may see them.
-    pub(super) fn redact_for_caller(&self, problems: &mut [Reason], summary: &mut String) {
+    fn redact_for_caller(&self, problems: &mut [Reason], summary: &mut String) {
         if !self.sees_object_errors() {
             problems
                 .iter_mut()

@@ -18,7 +18,7 @@ use super::delete_log::{Deletes, PendingDelete};
 use super::inbox::ReportRequest;
 use super::reply_batcher::ReplySender;
 use super::{
-    Input, Node, NodeReply, ReadOptions, RequestError, WriteOptions, driver, session_result,
+    AuthorizedNode, Input, Node, NodeReply, ReadOptions, RequestError, WriteOptions, driver, session_result,
     unexpected_response,
 };
 use crate::api::disconnect::check_client;
@@ -26,41 +26,32 @@ use crate::api::disconnect::check_client;
 /// Receives the replica's response.
 type ResponseReceiver<T = NodeReply> = oneshot::Receiver<T>;
 
-impl Node {
-    /// Commits a command that deletes few keys, if any.
-    pub(super) fn commit(
-        &self,
-        data: Bytes,
-        options: &WriteOptions,
-    ) -> impl Future<Output = Result<Outcome, RequestError>> {
-        self.commit_deleting(data, options, Deletes::Few)
-    }
-
+impl AuthorizedNode {
     /// Commits a command on behalf of the caller.
     ///
     /// Each pending call holds this future, and thousands of them must fit into the CPU cache. So the rare
     /// paths are boxed.
-    pub(super) async fn commit_deleting(
+    pub(super) async fn commit(
         &self,
         data: Bytes,
         options: &WriteOptions,
         deletes: Deletes,
     ) -> Result<Outcome, RequestError> {
         let must_wait =
-            !self.objects().has_store() && !is_for_object(&data) && machine_command(&data).is_some();
+            !self.node.objects().has_store() && !is_for_object(&data) && machine_command(&data).is_some();
         let shortened =
-            if must_wait { Some(Box::new(Box::pin(self.wait_for_store(options)).await?)) } else { None };
+            if must_wait { Some(Box::new(Box::pin(self.node.wait_for_store(options)).await?)) } else { None };
         let options = shortened.as_deref().unwrap_or(options);
         let called = self.with_caller(data);
         let response = self.send_command(called.clone(), options, deletes)?;
-        match self.outcome(response).await? {
+        match self.node.outcome(response).await? {
             outcome if is_refused(&outcome) => {}
             outcome => return Ok(outcome),
         }
         check_client()?;
         let response = self.send_command(self.add_missing_caller(&called)?, options, deletes)?;
-        let outcome = self.outcome(response).await?;
-        if is_refused(&outcome) { Err(self.unauthorized()) } else { Ok(outcome) }
+        let outcome = self.node.outcome(response).await?;
+        if is_refused(&outcome) { Err(self.caller.unauthorized()) } else { Ok(outcome) }
     }
 
     /// Sends a query on behalf of the caller.
@@ -70,13 +61,13 @@ impl Node {
         options: ReadOptions,
     ) -> Result<Bytes, RequestError> {
         let called = self.with_caller(query);
-        let options = self.check_can_read(options)?;
-        let reply = self.pass_query(called.clone(), options).await?;
+        let options = self.node.check_can_read(options)?;
+        let reply = self.node.pass_query(called.clone(), options).await?;
         if !is_refusal(&reply) {
             return Ok(reply);
         }
-        let reply = Box::pin(self.pass_query(self.add_missing_caller(&called)?, options)).await?;
-        if is_refusal(&reply) { Err(self.unauthorized()) } else { Ok(reply) }
+        let reply = Box::pin(self.node.pass_query(self.add_missing_caller(&called)?, options)).await?;
+        if is_refusal(&reply) { Err(self.caller.unauthorized()) } else { Ok(reply) }
     }
 
     /// Adds the caller to a command or query that was refused without one: this node was behind the others,
@@ -87,27 +78,18 @@ impl Node {
     fn add_missing_caller(&self, refused: &Bytes) -> Result<Bytes, RequestError> {
         match self.caller.named() {
             Some(caller) if access::Caller::split(refused).is_none() => Ok(caller.call(refused)),
-            _ => Err(self.unauthorized()),
+            _ => Err(self.caller.unauthorized()),
         }
     }
 
     /// Adds the caller to a command or query, if the cluster may check it.
     fn with_caller(&self, data: Bytes) -> Bytes {
-        let authenticator = self.authenticator();
-        let may_check = authenticator.has_tokens() && self.links().level() >= Level::ACCESS_TOKENS;
+        let authenticator = self.node.authenticator();
+        let may_check = authenticator.has_tokens() && self.node.links().level() >= Level::ACCESS_TOKENS;
         match self.caller.named().filter(|_| may_check) {
             Some(caller) => caller.call(&data),
             None => data,
         }
-    }
-
-    /// Returns once this node has applied all token changes that were committed before the call.
-    ///
-    /// # Errors
-    /// See [`RequestError`].
-    pub(crate) async fn catch_up(&self, options: ReadOptions) -> Result<(), RequestError> {
-        self.check_can_forward()?;
-        self.pass_query(access::nothing(), options).await.map(drop)
     }
 
     /// Opens a session for writes with sequence numbers. This is idempotent.
@@ -119,11 +101,37 @@ impl Node {
         self.caller.check_role(TokenRole::Write)?;
         let session = Some(SessionStep { client, sequence: Sequence::Open });
         let response = self.send_command(Bytes::new(), &WriteOptions { session, timeout }, Deletes::Few)?;
-        let outcome = self.outcome(response).await?;
+        let outcome = self.node.outcome(response).await?;
         match outcome.result {
             CommandResult::SessionOpen => Ok(()),
             _ => session_result(&outcome).map(|_| ()),
         }
+    }
+
+    /// Passes a command to the replica.
+    fn send_command(
+        &self,
+        data: Bytes,
+        options: &WriteOptions,
+        deletes: Deletes,
+    ) -> Result<ResponseReceiver, RequestError> {
+        self.node.check_can_forward()?;
+        let delete = (deletes == Deletes::MaybeMany)
+            .then(|| Box::new(PendingDelete { command: data.clone(), caller: self.caller.clone() }));
+        let command = Command { session: options.session.clone().map(Box::new), data };
+        let deadline = self.node.deadline(options.timeout);
+        self.node.send(|to| Input::Propose { command, deadline, respond: ReplySender::of_writer(to, delete) })
+    }
+}
+
+impl Node {
+    /// Returns once this node has applied all token changes that were committed before the call.
+    ///
+    /// # Errors
+    /// See [`RequestError`].
+    pub(crate) async fn catch_up(&self, options: ReadOptions) -> Result<(), RequestError> {
+        self.check_can_forward()?;
+        self.pass_query(access::nothing(), options).await.map(drop)
     }
 
     /// Returns the replica's time, which begins with the node's start.
@@ -135,23 +143,8 @@ impl Node {
         self.now() + timeout.unwrap_or(self.shared.config.request_timeout)
     }
 
-    /// Passes a command to the replica.
-    pub(super) fn send_command(
-        &self,
-        data: Bytes,
-        options: &WriteOptions,
-        deletes: Deletes,
-    ) -> Result<ResponseReceiver, RequestError> {
-        self.check_can_forward()?;
-        let delete = (deletes == Deletes::MaybeMany)
-            .then(|| Box::new(PendingDelete { command: data.clone(), caller: self.caller.clone() }));
-        let command = Command { session: options.session.clone().map(Box::new), data };
-        let deadline = self.deadline(options.timeout);
-        self.send(|to| Input::Propose { command, deadline, respond: ReplySender::of_writer(to, delete) })
-    }
-
     /// Waits until a command is committed and applied.
-    pub(super) async fn outcome(&self, response: ResponseReceiver) -> Result<Outcome, RequestError> {
+    async fn outcome(&self, response: ResponseReceiver) -> Result<Outcome, RequestError> {
         match response.await {
             Ok(NodeReply { reply: Reply::Done(outcome), .. }) => return Ok(outcome),
             Ok(result) => return Err(refusal(result)),

@@ -62,8 +62,9 @@ impl Node {
     }
 
     fn revoke_all(&self, leases: Revocations) -> Result<(), Box<dyn std::error::Error>> {
+        let root = &self.as_root();
         let revoke = |lease, timeout| async move {
-            Ok(self.delete_lease(lease, WriteOptions { session: None, timeout: Some(timeout) }).await?)
+            Ok(root.delete_lease(lease, WriteOptions { session: None, timeout: Some(timeout) }).await?)
         };
         let runtime = Builder::new_current_thread().enable_time().build()?;
         Ok(runtime.block_on(leases.run(REVOKE_TIMEOUT, revoke))?)

@@ -29,7 +29,7 @@ use crate::disk::atomic_replace::replaced_cluster;
 use crate::disk::recorder::{self, Recorder};
 use crate::disk::{Completion, Disk};
 use crate::machine::{MachineEvent, MachineSet};
-use crate::node::access::{Authenticator, Caller};
+use crate::node::access::Authenticator;
 use crate::node::inbox::Input;
 use crate::node::transport::{LinkStates, PeerConnections};
 use crate::node::watchers::Watchers;
@@ -189,7 +189,7 @@ fn start_here(
         cluster_id: Default::default(),
         saved: watch::Sender::new(false),
     };
-    let node = Node { shared: Arc::new(shared), caller: Caller::Member };
+    let node = Node { shared: Arc::new(shared) };
     let parts =
         ThreadState { node: node.clone(), replica, recorder, disk, completions, inbox, listeners, lifecycle };
     *node.shared.thread.lock() = Some(spawn(runtimes, parts, tasks, end)?);

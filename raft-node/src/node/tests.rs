@@ -49,14 +49,15 @@ pub(super) fn alone(storage: Storage) -> Config {
 async fn set(node: &Node, value: &str) -> Result<(), RequestError> {
     let value = Value::Json(format!("{value:?}").into());
     let options = WriteOptions { timeout: Some(Duration::from_secs(20)), ..WriteOptions::default() };
-    node.set_key(Key::new("k").unwrap(), value, options).await.map(drop)
+    node.as_root().set_key(Key::new("k").unwrap(), value, options).await.map(drop)
 }
 
 #[tokio::test]
 async fn invalid_json_in_a_json_value_is_refused() {
     let node = NodeBuilder::new(alone(Storage::Ephemeral)).start(Machine::store()).unwrap();
     set(&node, "good").await.unwrap();
-    let item = || node.get_key(Key::new("k").unwrap(), ReadOptions::default());
+    let root = node.as_root();
+    let item = || root.get_key(Key::new("k").unwrap(), ReadOptions::default());
     let before = item().await.unwrap();
     for (text, why) in [
         (&b"not json {"[..], "is not JSON"),
@@ -66,7 +67,8 @@ async fn invalid_json_in_a_json_value_is_refused() {
         (b"\"\\ud800\"", "surrogate"),
     ] {
         let value = Value::Json(Bytes::from_static(text));
-        let refused = node.set_key(Key::new("k").unwrap(), value, WriteOptions::default()).await.unwrap_err();
+        let refused =
+            node.as_root().set_key(Key::new("k").unwrap(), value, WriteOptions::default()).await.unwrap_err();
         let RequestError::Invalid(detail) = refused else { panic!("{refused:?}") };
         assert!(detail.starts_with("the value ") && detail.contains(why), "{detail}");
     }
@@ -104,7 +106,7 @@ async fn a_new_cluster_does_not_ask_for_an_upgrade() {
     let grant = async |node: Node, millis| {
         let options =
             WriteOptions { timeout: Some(Duration::from_millis(millis)), ..WriteOptions::default() };
-        let granted = node.create_lease(None, Duration::from_secs(1), options).await;
+        let granted = node.as_root().create_lease(None, Duration::from_secs(1), options).await;
         node.stop().await;
         node.join_threads().await;
         granted
@@ -136,7 +138,8 @@ async fn a_suspended_call_delays_no_other() {
     let node =
         NodeBuilder::new(Config::for_tests(NodeId::new("n1").unwrap())).start(Machine::store()).unwrap();
     set(&node, "good").await.unwrap();
-    let get = || async { node.get_key(Key::new("k").unwrap(), ReadOptions::default()).await.map(drop) };
+    let get =
+        || async { node.as_root().get_key(Key::new("k").unwrap(), ReadOptions::default()).await.map(drop) };
     for round in 0..20 {
         let call = |_| if round % 2 == 0 { set(&node, "good").boxed() } else { get().boxed() };
         let mut calls: Vec<_> = (0..50).map(call).collect();
@@ -221,7 +224,9 @@ async fn a_failed_node_reports_its_failure_and_serves_its_recording() {
         reason.contains("it blew up")
     };
     assert!(failed(set(&node, "good").await.unwrap_err()));
-    assert!(failed(node.get_key(Key::new("k").unwrap(), ReadOptions::default()).await.unwrap_err()));
+    assert!(failed(
+        node.as_root().get_key(Key::new("k").unwrap(), ReadOptions::default()).await.unwrap_err()
+    ));
     assert!(node.status().await.failed.unwrap().contains("it blew up"));
     assert!(!node.explain().await.ok);
     let file = tempfile::NamedTempFile::new().unwrap();

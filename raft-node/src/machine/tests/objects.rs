@@ -242,11 +242,13 @@ async fn a_node_with_a_busy_object_is_healthy() {
     let gate = Machine::new("gate", BlockingMachine::default());
     let node = NodeBuilder::new(Config::for_tests("a".parse().unwrap())).start(gate).unwrap();
     let options = || WriteOptions { timeout: Some(Duration::from_secs(20)), session: None };
-    node.propose_command(None, Bytes::new(), options()).await.unwrap();
+    node.as_root().propose_command(None, Bytes::new(), options()).await.unwrap();
     let mut calls = JoinSet::new();
     for _ in 0..12 {
         let node = node.clone();
-        calls.spawn(async move { node.propose_command(None, Bytes::from_static(b"slow"), options()).await });
+        calls.spawn(async move {
+            node.as_root().propose_command(None, Bytes::from_static(b"slow"), options()).await
+        });
     }
     while !calls.is_empty() {
         let _ = tokio::time::timeout(Duration::from_millis(50), calls.join_next()).await;

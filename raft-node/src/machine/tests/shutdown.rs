@@ -79,13 +79,13 @@ fn a_read_during_which_the_node_stops_says_so() {
 #[tokio::test(start_paused = true)]
 async fn a_test_may_stop_the_clock() {
     let node = NodeBuilder::new(config()).start(tired()).unwrap();
-    node.propose_command(None, Bytes::new(), WriteOptions::default()).await.unwrap();
+    node.as_root().propose_command(None, Bytes::new(), WriteOptions::default()).await.unwrap();
     let query = Bytes::from_static(b"x");
-    assert_eq!(node.run_query(None, query.clone(), ReadOptions::default()).await.unwrap(), query);
+    assert_eq!(node.as_root().run_query(None, query.clone(), ReadOptions::default()).await.unwrap(), query);
     let endless = ReadOptions { timeout: Some(Duration::MAX), ..ReadOptions::default() };
-    assert_eq!(node.run_query(None, query.clone(), endless).await.unwrap(), query);
+    assert_eq!(node.as_root().run_query(None, query.clone(), endless).await.unwrap(), query);
     let short = ReadOptions { timeout: Some(SHORT_WAIT), ..ReadOptions::default() };
-    let late = node.run_query(None, Bytes::from_static(b"slow"), short).await;
+    let late = node.as_root().run_query(None, Bytes::from_static(b"slow"), short).await;
     assert_eq!(late, Err(RequestError::ReadTimeout));
     node.stop().await;
 }

@@ -132,6 +132,19 @@ impl Caller {
         }
     }
 
+    /// Whether a cluster with these tokens accepts the caller.
+    pub(crate) fn is_admitted(&self, tokens: &Tokens) -> bool {
+        self.named().map_or(!tokens.is_required(), |caller| tokens.admits(caller))
+    }
+
+    /// Returns the error for a caller that the cluster does not know, or does not know any more.
+    pub(crate) fn unauthorized(&self) -> RequestError {
+        match self {
+            Caller::Owner(_) => super::unknown_token(),
+            Caller::Nobody | Caller::Member => super::no_token(),
+        }
+    }
+
     /// Returns the caller's identity in the replicated state. `None` for an anonymous caller.
     pub(crate) fn named(&self) -> Option<access::Caller> {
         match self {

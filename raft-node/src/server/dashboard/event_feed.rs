@@ -12,7 +12,7 @@ use tokio::time::sleep;
 use super::cluster_state::{MemberView, Reachability};
 use super::member_polling::{MemberSource, POLL_INTERVAL, PollTargets, ReportedMember};
 use super::state_diff::ClusterSnapshot;
-use crate::node::{Members, Node};
+use crate::node::{AuthorizedNode, Members};
 use crate::server::http::problem::{Code, Problem};
 
 /// How many pages can watch at once.
@@ -40,7 +40,7 @@ pub(crate) struct Viewer {
     frames: watch::Receiver<Option<Arc<ClusterSnapshot>>>,
     ended: watch::Receiver<bool>,
     /// A node, for what the viewer may do. `None` if everybody may watch.
-    node: Option<Node>,
+    node: Option<AuthorizedNode>,
     _slot: OwnedSemaphorePermit,
 }
 
@@ -67,7 +67,7 @@ impl EventFeed {
     ///
     /// # Errors
     /// 429 if too many pages are watching.
-    pub(crate) fn view(self: &Arc<EventFeed>, node: Option<Node>) -> Result<Viewer, Problem> {
+    pub(crate) fn view(self: &Arc<EventFeed>, node: Option<AuthorizedNode>) -> Result<Viewer, Problem> {
         let slot = Arc::clone(&self.viewer_slots).try_acquire_owned().map_err(|_| {
             let detail =
                 format!("{MAX_VIEWERS} dashboards are already connected: close one, or open another node's");
@@ -166,7 +166,7 @@ impl Viewer {
     /// Sends events to the page until the server stops, the page is closed, or its token is revoked.
     /// They are whole frames, unless the page `wants_changes`.
     pub(crate) async fn send_events(mut self, to: mpsc::Sender<Bytes>, wants_changes: bool) {
-        let sees_keys = self.node.as_ref().is_none_or(Node::sees_all_keys);
+        let sees_keys = self.node.as_ref().is_none_or(AuthorizedNode::sees_all_keys);
         let mut known: Option<Arc<ClusterSnapshot>> = None;
         loop {
             tokio::select! {
@@ -176,7 +176,7 @@ impl Viewer {
                 () = to.closed() => return,
                 changed = self.frames.changed() => if changed.is_err() { return },
             }
-            if let Some(Err(error)) = self.node.as_ref().map(Node::check_admitted) {
+            if let Some(Err(error)) = self.node.as_ref().map(AuthorizedNode::check_admitted) {
                 return drop(to.send(Problem::from(error).last_event()).await);
             }
             // A slow viewer misses events, and gets the newest one when it reads again.

@@ -14,7 +14,7 @@ use utoipa::ToSchema;
 
 use super::search::{SearchEntry, counts, search, utf8_prefix};
 use crate::api::error::RequestError;
-use crate::node::{Consistency, ListRequest, Node, ReadOptions, Value};
+use crate::node::{AuthorizedNode, Consistency, ListRequest, ReadOptions, Value};
 use crate::server::http::problem::Problem;
 use crate::server::http::query::Query;
 use crate::server::http::response::{self, Response};
@@ -111,7 +111,7 @@ pub(super) struct Item {
 ///
 /// # Errors
 /// As for every read.
-pub(crate) async fn contents(node: &Node, query: Query) -> Result<Response, Problem> {
+pub(crate) async fn contents(node: &AuthorizedNode, query: Query) -> Result<Response, Problem> {
     let found = search(node, &query, query.limit.unwrap_or(MAX_KEYS).min(MAX_KEYS)).await?;
     let mut items = Vec::new();
     for entry in found.names.iter().filter(|entry| entry.keys.is_none()) {
@@ -134,7 +134,11 @@ pub(crate) async fn contents(node: &Node, query: Query) -> Result<Response, Prob
 }
 
 /// Adds the TTL and the remaining time of each item's lease.
-async fn add_ttls(node: &Node, items: &mut [Item], options: ReadOptions) -> Result<(), RequestError> {
+async fn add_ttls(
+    node: &AuthorizedNode,
+    items: &mut [Item],
+    options: ReadOptions,
+) -> Result<(), RequestError> {
     let ids: BTreeSet<LeaseId> = items.iter().filter_map(|item| item.lease_id).collect();
     let leases = try_join_all(ids.into_iter().map(|id| read_lease(node, id, options))).await?;
     for item in items {
@@ -146,7 +150,7 @@ async fn add_ttls(node: &Node, items: &mut [Item], options: ReadOptions) -> Resu
 
 /// Reads a lease without its keys.
 pub(super) async fn read_lease(
-    node: &Node,
+    node: &AuthorizedNode,
     id: LeaseId,
     options: ReadOptions,
 ) -> Result<Option<LeaseInfo>, RequestError> {
@@ -157,7 +161,7 @@ pub(super) async fn read_lease(
 impl Item {
     /// Reads a key that a listing has just found. Returns `None` if it was deleted meanwhile.
     pub(super) async fn read(
-        node: &Node,
+        node: &AuthorizedNode,
         key: &Bytes,
         options: ReadOptions,
     ) -> Result<Option<Item>, RequestError> {

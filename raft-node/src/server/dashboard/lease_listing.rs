@@ -11,7 +11,7 @@ use utoipa::ToSchema;
 use super::key_listing::{Item, read_lease};
 use super::search::BATCH_KEYS;
 use crate::api::error::RequestError;
-use crate::node::{Consistency, Node, ReadOptions};
+use crate::node::{AuthorizedNode, Consistency, ReadOptions};
 use crate::server::http::query::Query;
 
 /// The maximum number of leases in a response.
@@ -87,7 +87,7 @@ struct Contender {
 ///
 /// # Errors
 /// As for every read.
-pub(crate) async fn list_leases(node: &Node, query: &Query) -> Result<LeaseListing, RequestError> {
+pub(crate) async fn list_leases(node: &AuthorizedNode, query: &Query) -> Result<LeaseListing, RequestError> {
     let limit = query.limit.unwrap_or(MAX_LEASES).min(MAX_LEASES);
     let mut found =
         node.list_leases(LeaseId(query.after_lease), limit + 1, false, query.read_options()).await?;
@@ -119,8 +119,9 @@ pub(crate) async fn list_leases(node: &Node, query: &Query) -> Result<LeaseListi
 }
 
 /// Returns the first keys of a lease that the caller may see, and the number of all such keys.
-async fn visible_keys(node: &Node, lease: LeaseId) -> Result<(Vec<Bytes>, u64), RequestError> {
-    let caller = node.authenticated_caller().clone();
+async fn visible_keys(node: &AuthorizedNode, lease: LeaseId) -> Result<(Vec<Bytes>, u64), RequestError> {
+    let caller = node.caller().clone();
+    let node = node.handle();
     node.read_store(move |store| {
         let mut keys = store.lease_keys(lease).filter(|key| caller.sees(key));
         let first: Vec<Bytes> = keys.by_ref().take(MAX_KEYS_PER_LEASE).cloned().collect();
@@ -132,8 +133,9 @@ async fn visible_keys(node: &Node, lease: LeaseId) -> Result<(Vec<Bytes>, u64), 
 
 /// Returns the first lock names with a prefix, in order: at most one more than a response has. It skips a
 /// lock if the caller may see none of its keys.
-async fn find_locks(node: &Node, prefix: String) -> Result<Vec<String>, RequestError> {
-    let caller = node.authenticated_caller().clone();
+async fn find_locks(node: &AuthorizedNode, prefix: String) -> Result<Vec<String>, RequestError> {
+    let caller = node.caller().clone();
+    let node = node.handle();
     node.read_store(move |store| {
         let visible = store.lock_keys(&prefix).filter(|(_, key)| caller.sees(key));
         let mut names: Vec<String> = Vec::new();
@@ -152,7 +154,11 @@ async fn find_locks(node: &Node, prefix: String) -> Result<Vec<String>, RequestE
 
 /// Finds a lock's holders: the contenders with fewer predecessors than permits. Returns `None` if the lock is
 /// free by now, or if the caller may not see all contenders.
-async fn read_lock(node: &Node, name: &str, options: ReadOptions) -> Result<Option<Lock>, RequestError> {
+async fn read_lock(
+    node: &AuthorizedNode,
+    name: &str,
+    options: ReadOptions,
+) -> Result<Option<Lock>, RequestError> {
     let prefix = format!("{name}/");
     if node.visible_within(prefix.clone()) != [prefix.as_str()] {
         return Ok(None);
@@ -209,7 +215,7 @@ async fn read_lock(node: &Node, name: &str, options: ReadOptions) -> Result<Opti
 /// Returns the lease with which a key that ends in `id` contends. As for clients, a key that was overwritten
 /// without its lease remains a contender while the lease exists.
 async fn contender_lease(
-    node: &Node,
+    node: &AuthorizedNode,
     id: &str,
     item: &KeyValue,
     options: ReadOptions,

@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::machine::{RunningObject, describe};
-use crate::node::Node;
 use crate::node::redaction::REDACTED;
+use crate::node::{AuthorizedNode, Node};
 
 /// This node's replicas of the objects.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
@@ -40,15 +40,15 @@ impl ObjectListing {
     }
 }
 
-pub(crate) async fn list_objects(node: &Node) -> ObjectListing {
-    let failed_upgrades = node.failed_upgrades().await;
+pub(crate) async fn list_objects(node: &AuthorizedNode) -> ObjectListing {
+    let failed_upgrades = node.handle().failed_upgrades().await;
     let listed = |object: &RunningObject| {
         let upgrade = failed_upgrades.iter().find(|(name, _)| name == object.name());
-        let (health, detail) = health(node, object, upgrade.map(|(_, error)| error.clone()));
+        let (health, detail) = health(node.handle(), object, upgrade.map(|(_, error)| error.clone()));
         let code = object.code.map(|code| format!("{code:016x}"));
         ListedObject { name: object.name().to_owned(), health: health.to_owned(), detail, code }
     };
-    let mut listing = ObjectListing { objects: node.objects().iter().map(listed).collect() };
+    let mut listing = ObjectListing { objects: node.handle().objects().iter().map(listed).collect() };
     if !node.sees_object_errors() {
         listing.redact();
     }

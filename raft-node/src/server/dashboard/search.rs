@@ -5,7 +5,7 @@ use bytes::Bytes;
 use raft_core::kv::{Keys, Listing, ListingContent, Store};
 
 use crate::api::error::RequestError;
-use crate::node::{Consistency, Node, ReadOptions};
+use crate::node::{AuthorizedNode, Consistency, ReadOptions};
 use crate::server::http::problem::Problem;
 use crate::server::http::query::Query;
 use crate::server::store_json;
@@ -64,7 +64,7 @@ pub(super) fn counts(query: &Query) -> bool {
 ///
 /// # Errors
 /// As for every read.
-pub(super) async fn search(node: &Node, query: &Query, limit: u32) -> Result<SearchPage, Problem> {
+pub(super) async fn search(node: &AuthorizedNode, query: &Query, limit: u32) -> Result<SearchPage, Problem> {
     let after = store_json::after(query)?;
     let selection = Selection {
         prefix: query.prefix.clone(),
@@ -97,7 +97,11 @@ pub(super) async fn search(node: &Node, query: &Query, limit: u32) -> Result<Sea
 }
 
 /// Adds all these keys to a search, a batch at a time. The caller must be allowed to see them.
-async fn add_all(node: &Node, keys: Keys, mut found: SearchPage) -> Result<SearchPage, RequestError> {
+async fn add_all(
+    node: &AuthorizedNode,
+    keys: Keys,
+    mut found: SearchPage,
+) -> Result<SearchPage, RequestError> {
     let mut rest = Some(keys);
     while let Some(keys) = rest {
         let add_batch = move |store: &Store| {
@@ -109,7 +113,7 @@ async fn add_all(node: &Node, keys: Keys, mut found: SearchPage) -> Result<Searc
             }
             (found, last.map(|last| keys.split_after(last, false).1))
         };
-        (found, rest) = node.read_store(add_batch).await?;
+        (found, rest) = node.handle().read_store(add_batch).await?;
     }
     Ok(found)
 }

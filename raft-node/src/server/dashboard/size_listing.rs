@@ -7,7 +7,7 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 use super::search::{SearchEntry, search};
-use crate::node::Node;
+use crate::node::AuthorizedNode;
 use crate::server::http::problem::Problem;
 use crate::server::http::query::Query;
 
@@ -56,7 +56,7 @@ impl Size {
 ///
 /// # Errors
 /// As for every read.
-pub(crate) async fn list_sizes(node: &Node, query: Query) -> Result<SizeListing, Problem> {
+pub(crate) async fn list_sizes(node: &AuthorizedNode, query: Query) -> Result<SizeListing, Problem> {
     let found = search(node, &Query { folders: true, ..query }, u32::MAX).await?;
     Ok(SizeListing { entries: found.names.iter().map(Size::of).collect(), more: found.more })
 }

@@ -50,22 +50,22 @@ pub(super) async fn query(call: &mut RequestContext<'_>) -> Result<Response, Pro
 
 /// Tells the client of a halted object whether to wait for this node.
 fn problem(call: &RequestContext<'_>, on: Option<&str>, error: RequestError) -> Problem {
-    let is_halted = call.node.object(on).is_ok_and(|object| object.has_failed());
+    let is_halted = call.node.handle().object(on).is_ok_and(|object| object.has_failed());
     if !is_halted || !matches!(error, RequestError::Failed { .. }) {
         return error.into();
     }
-    let reason = if call.node.objects().expects_healing() { OBJECT_HEALING } else { OBJECT_HALTED };
+    let reason = if call.node.handle().objects().expects_healing() { OBJECT_HEALING } else { OBJECT_HALTED };
     Problem { reason: Some(reason), ..error.into() }
 }
 
 /// Refuses a request if connections get scarce, and its object has more than its share. The callers of an
 /// object that hangs would take them all.
 fn check_size(call: &RequestContext<'_>, on: Option<&str>) -> Result<(), Problem> {
-    let Ok(object) = call.node.object(on) else { return Ok(()) };
+    let Ok(object) = call.node.handle().object(on) else { return Ok(()) };
     let connections = &call.api.connections;
-    let share = connections.limit() / (call.node.objects().iter().count() + 1);
+    let share = connections.limit() / (call.node.handle().objects().iter().count() + 1);
     if object.requests() >= share.max(1) && connections.open() > connections.limit() / 2 {
-        call.node.node_metrics().overloaded.add_one();
+        call.node.handle().node_metrics().overloaded.add_one();
         return Err(RequestError::Overloaded.into());
     }
     Ok(())

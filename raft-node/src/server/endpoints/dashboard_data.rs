@@ -58,7 +58,7 @@ pub(super) async fn objects(call: &RequestContext<'_>) -> Result<Response, Probl
 pub(super) async fn permissions(call: &RequestContext<'_>) -> Result<Response, Problem> {
     require_dashboard()?;
     call.query()?;
-    let caller = call.node.authenticated_caller();
+    let caller = call.node.caller();
     let has_role = |role| caller.check_role(role).is_ok();
     let has_all_keys = caller.check_all_keys().is_ok();
     let permissions = Permissions {

@@ -22,7 +22,7 @@ use super::router::{self, RouteMatch};
 use super::routes::ROUTES;
 use super::{accept_peer, store};
 use crate::node::access::Credentials;
-use crate::node::{Key, Node, SessionStep};
+use crate::node::{AuthorizedNode, Key, Node, SessionStep};
 use crate::server::dashboard::{self, Dashboard, MemberSource};
 use crate::server::etcd::Etcd;
 use crate::server::http::body::{self, RequestBody};
@@ -55,8 +55,7 @@ pub(super) struct Api {
 /// A request that a handler works on.
 pub(crate) struct RequestContext<'a> {
     pub(super) api: &'a Api,
-    /// The node, for what the caller may do.
-    pub(super) node: &'a Node,
+    pub(super) node: &'a AuthorizedNode,
     pub(super) route: &'static Route,
     parts: &'a Parts,
     body: &'a mut RequestBody,
@@ -112,7 +111,8 @@ impl Api {
         body: &mut RequestBody,
         connection: &ConnectionState,
     ) -> Response {
-        let call = RequestContext { api: self, node: &self.node, route, parts, body, connection, named: "" };
+        let node = &self.node.as_root();
+        let call = RequestContext { api: self, node, route, parts, body, connection, named: "" };
         self.finish(Some(route), parts, self.dispatch(call).await, connection)
     }
 
@@ -297,7 +297,7 @@ impl RequestContext<'_> {
 
     /// Refuses a caller that claims to be this member, and is not.
     pub(super) async fn check_member(&self, node: &NodeId) -> Result<(), Problem> {
-        accept_peer::check_member(self.node, &self.parts.headers, &self.parts.extensions, node).await
+        accept_peer::check_member(self.node.handle(), &self.parts.headers, &self.parts.extensions, node).await
     }
 
     /// Refuses a raw value without a body.

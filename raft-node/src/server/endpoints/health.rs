@@ -44,7 +44,7 @@ pub(super) struct Live {
 
 /// `GET /livez`.
 pub(super) async fn livez(call: &RequestContext<'_>) -> Result<Response, Problem> {
-    match call.node.failure() {
+    match call.node.handle().failure() {
         None => Ok(response::json(document(&Live { status: "ok" })?)),
         Some(failure) => Err(failure.into()),
     }
@@ -53,7 +53,7 @@ pub(super) async fn livez(call: &RequestContext<'_>) -> Result<Response, Problem
 /// `GET /readyz`.
 pub(super) async fn readyz(call: &RequestContext<'_>) -> Result<Response, Problem> {
     let checks_objects = call.raw_query().split('&').all(|parameter| parameter != "exclude=objects");
-    let election_timeout = Duration::from_millis(call.node.node_metrics().election_timeout_ms.get());
+    let election_timeout = Duration::from_millis(call.node.handle().node_metrics().election_timeout_ms.get());
     let timeout = READY_TIMEOUT.max(election_timeout);
     call.node.check_ready(timeout, checks_objects).await.map_err(|unready| match unready {
         Unready::Request(RequestError::Failed { .. }) if !call.node.sees_object_errors() => Problem::new(
@@ -75,8 +75,9 @@ pub(super) async fn health(call: &RequestContext<'_>) -> Result<Response, Proble
         livez(call).await?;
         return Ok(response::json(r#"{"status":"ok","health":"true"}"#.to_owned()));
     }
-    let status = call.node.status().await;
-    let (Some(leader_id), None, None) = (&status.leader_id, &status.failed, call.node.unavailable()) else {
+    let status = call.node.status_report().await.status;
+    let unavailable = call.node.handle().unavailable();
+    let (Some(leader_id), None, None) = (&status.leader_id, &status.failed, unavailable) else {
         let code = if status.failed.is_some() { Code::Failed } else { Code::NoLeader };
         return Err(Problem::new(code, call.node.explain().await.summary));
     };
@@ -93,7 +94,7 @@ pub(super) async fn health(call: &RequestContext<'_>) -> Result<Response, Proble
 
 /// `GET /metrics`.
 pub(super) async fn metrics(call: &RequestContext<'_>) -> Result<Response, Problem> {
-    let text = open_metrics(call.node, Some(call.api), resident_bytes()).await;
+    let text = open_metrics(call.node.handle(), Some(call.api), resident_bytes()).await;
     let format = Format::accepted(call.headers());
     let mut response = response::ok(format.media_type(), format.write(text));
     response.headers_mut().insert(VARY, HeaderValue::from_static("accept"));

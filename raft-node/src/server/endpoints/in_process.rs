@@ -11,7 +11,7 @@ use super::route::{Route, RouteFlag, RouteHandler};
 use super::router::{self, RouteMatch};
 use crate::api::Request;
 use crate::api::error::RequestError;
-use crate::node::{Consistency, Node, SessionStep};
+use crate::node::{AuthorizedNode, Consistency, SessionStep};
 use crate::server::http::query::{Param, Query};
 use crate::server::store_json::operations::OperationSpec;
 use crate::server::store_json::{ConditionalWrite, write_if, wrong};
@@ -58,7 +58,7 @@ impl<'a> InProcessRequest<'a> {
 
     pub(crate) async fn answer(
         &self,
-        node: &Node,
+        node: &AuthorizedNode,
         consistency: Consistency,
         timeout: Option<Duration>,
         session: Option<SessionStep>,

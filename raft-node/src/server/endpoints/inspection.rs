@@ -57,13 +57,13 @@ pub(super) async fn inspect(call: &mut RequestContext<'_>) -> Result<Response, P
     let query = call.query()?;
     let (body, _, _reservation) = call.body().await?;
     let DataSelection { path, sql, offset } = read(&body).map_err(Problem::bad_request)?;
-    let node_id = node.config().node_id.to_string();
+    let node_id = node.handle().config().node_id.to_string();
     if let Some(other) = query.node_id.as_ref().filter(|wanted| **wanted != node_id) {
         return Err(Problem::bad_request(format!("this node is {node_id}: send the request to {other:.64}")));
     }
     let request =
         |left: Duration| json!([path, sql, offset, left.as_secs_f64() * SQL_TIME_SHARE]).to_string();
-    let object = node.object(query.on.as_deref())?;
+    let object = node.handle().object(query.on.as_deref())?;
     let accepts_halted = query.node_id.is_some() || query.consistency == Consistency::Stale;
     let page = node.inspect_object(object, request, query.read_options(), accepts_halted).await?;
     let page = read(&page).map_err(|error| Problem::new(Code::Failed, error))?;

@@ -7,7 +7,7 @@ use raft_common::api::protocol::percent::{self, Plus};
 use serde::{Deserialize, Serialize};
 
 use crate::api::error::RequestError;
-use crate::node::{Node, SessionStep, WriteOptions};
+use crate::node::{AuthorizedNode, SessionStep, WriteOptions};
 use crate::server::http::json;
 use crate::server::http::query::{Param, Query};
 
@@ -17,7 +17,7 @@ pub(crate) type JsonResult = Result<Vec<u8>, RequestError>;
 /// A request whose query is parsed and whose body has arrived.
 pub(crate) struct JsonRequest<'a> {
     /// The node, with the rights of the caller.
-    pub(super) node: &'a Node,
+    pub(super) node: &'a AuthorizedNode,
     /// The parameter in the path, still percent-encoded. Empty if the path has none.
     pub(super) named: &'a str,
     pub(super) query: Query,

@@ -2,9 +2,9 @@
 //!
 //! `routes` is the table of all endpoints, and `route` explains its columns. `router` finds the route of a
 //! request. `dispatch` authenticates the caller and calls the route's handler, which parses the request,
-//! calls the [`Node`] and writes the response. `fast_calls` serves multiplexed gets and sets. `accept_peer`
-//! accepts the connections of peers. `openapi`, `dashboard_proxy` and `in_process` derive the OpenAPI
-//! document, the standalone dashboard's server and the API of an embedded node from the table.
+//! calls the `AuthorizedNode` and writes the response. `fast_calls` serves multiplexed gets and sets.
+//! `accept_peer` accepts the connections of peers. `openapi`, `dashboard_proxy` and `in_process` derive the
+//! OpenAPI document, the standalone dashboard's server and the API of an embedded node from the table.
 
 pub(crate) mod accept_peer;
 mod administration;

@@ -98,7 +98,7 @@ pub(super) async fn vote(call: &mut RequestContext<'_>) -> Result<Response, Prob
     let (body, _, _reservation) = call.body().await?;
     let (from, request) = parse_vote(&body)?;
     call.check_member(&from).await?;
-    let reply = call.node.request_vote(from, request).await?;
+    let reply = call.node.handle().request_vote(from, request).await?;
     Ok(response::json(document(&VoteAnswer { term: reply.term.0, vote_granted: reply.refusal.is_none() })?))
 }
 
@@ -108,7 +108,7 @@ pub(super) async fn append_entries(call: &mut RequestContext<'_>) -> Result<Resp
     let (body, _, _reservation) = call.body().await?;
     let (from, request) = parse_append(&body, call.api.max_value)?;
     call.check_member(&from).await?;
-    Ok(response::json(document(&call.node.append_entries(from, request).await?)?))
+    Ok(response::json(document(&call.node.handle().append_entries(from, request).await?)?))
 }
 
 /// Reads the body of `POST /api/vote`: the candidate and its request.

@@ -14,7 +14,8 @@ use serde::de::IgnoredAny;
 
 use super::dispatch::{Api, RequestContext};
 use crate::node::{
-    Consistency, Deleted, Item, Key, ListRequest, Node, ReadOptions, ShortRead, Value, WriteOptions, Written,
+    AuthorizedNode, Consistency, Deleted, Item, Key, ListRequest, ReadOptions, ShortRead, Value,
+    WriteOptions, Written,
 };
 use crate::server::http::input::{self, MediaType};
 use crate::server::http::problem::{Code, Problem};
@@ -135,7 +136,7 @@ fn read_request(call: &RequestContext<'_>) -> Result<(Key, ReadOptions), Problem
 /// of long values exist at once.
 pub(super) async fn read(
     api: &Api,
-    node: &Node,
+    node: &AuthorizedNode,
     key: Key,
     options: ReadOptions,
 ) -> Result<Option<Item>, Problem> {

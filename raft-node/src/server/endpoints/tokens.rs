@@ -68,14 +68,15 @@ pub(super) struct RevokedToken {
 /// `GET /api/tokens`.
 pub(super) async fn tokens(request: JsonRequest<'_>) -> JsonResult {
     let tokens = request.node.tokens().await?;
-    let managed = tokens.iter().filter(|(_, _, token)| request.node.manages(token));
+    let managed = tokens.iter().filter(|(_, _, token)| request.node.caller().manages(token));
     let known = managed.map(|(name, id, token)| KnownToken {
         name,
         role: name_of(token.role),
         prefixes: token.prefixes.iter().map(|prefix| String::from_utf8_lossy(prefix)).collect(),
         revision: id.0.0,
     });
-    document(&Tokens { required: request.node.authenticator().needs_token(), tokens: known.collect() })
+    let required = request.node.handle().authenticator().needs_token();
+    document(&Tokens { required, tokens: known.collect() })
 }
 
 /// `POST /api/tokens`.

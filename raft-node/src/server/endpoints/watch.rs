@@ -86,7 +86,7 @@ pub(super) async fn watch(call: &RequestContext<'_>) -> Result<Response, Problem
     let follows_members = call.headers().contains_key(RAFT_WATCH_MEMBERS);
     let stream = WatchStream {
         watcher,
-        members: follows_members.then(|| MemberAddresses::new(call.node.subscribe_members())),
+        members: follows_members.then(|| MemberAddresses::new(call.node.handle().subscribe_members())),
         bytes_as: query.bytes_as,
         has_ended: false,
         budget: call.api.budgets.responses.clone(),
@@ -94,7 +94,7 @@ pub(super) async fn watch(call: &RequestContext<'_>) -> Result<Response, Problem
         reservation: None,
     };
     let mut response = response::events(StreamSource::beginning(begins, Some(stream.rest())));
-    if let Some(id) = call.node.cluster_id().await.and_then(|id| id.to_string().parse().ok()) {
+    if let Some(id) = call.node.handle().cluster_id().await.and_then(|id| id.to_string().parse().ok()) {
         response.headers_mut().insert(RAFT_CLUSTER, id);
     }
     Ok(response)

@@ -14,12 +14,12 @@ pub(super) async fn authenticate(
     call: &Call,
     request: AuthenticateRequest,
 ) -> Result<AuthenticateResponse, Error> {
-    if !call.node.authenticator().has_tokens() {
+    if !call.node.handle().authenticator().has_tokens() {
         return Err(Error::AUTH_NOT_ENABLED);
     }
     let authorization = bearer(request.password.as_bytes());
     let credentials = Credentials { authorization: Some(&authorization), certificate: None };
-    match call.node.admit(credentials, RequiredAccess::Token(TokenRole::Read)).await {
+    match call.node.handle().admit(credentials, RequiredAccess::Token(TokenRole::Read)).await {
         Ok(_) => {
             Ok(AuthenticateResponse { header: call.origin().header(LogIndex::ZERO), token: request.password })
         }
@@ -30,6 +30,6 @@ pub(super) async fn authenticate(
 
 /// Tells whether calls need a token.
 pub(super) async fn status(call: &Call, _: Empty) -> Result<AuthStatusResponse, Error> {
-    let enabled = call.node.authenticator().needs_token();
+    let enabled = call.node.handle().authenticator().needs_token();
     Ok(AuthStatusResponse { header: call.origin().header(LogIndex::ZERO), enabled, auth_revision: 1 })
 }

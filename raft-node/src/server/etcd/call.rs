@@ -23,7 +23,7 @@ use crate::api::error::RequestError;
 use crate::client::session::NoRandomNumbers;
 use crate::node::access::{Credentials, RequiredAccess};
 use crate::node::numbered_writes::{NumberedWrite, NumberedWriteError};
-use crate::node::{Consistency, Leadership, Node, ReadOptions, WriteOptions};
+use crate::node::{AuthorizedNode, Consistency, Leadership, Node, ReadOptions, WriteOptions};
 use crate::server::memory_budget::{LISTING_BYTES, Reservation, SMALL_BODY_BYTES};
 
 /// How long a call that can do without a leader, or is to fail without one, waits for an election to end.
@@ -103,8 +103,7 @@ fn duration(text: &[u8]) -> Option<Duration> {
 /// A call that was admitted.
 pub(super) struct Call {
     pub(super) service: Arc<Service>,
-    /// The node, for what the caller may do.
-    pub(super) node: Node,
+    pub(super) node: AuthorizedNode,
     pub(super) format: Format,
     pub(super) metadata: Metadata,
     /// For a call that outlives its request: the sender is dropped when the caller has gone.
@@ -170,7 +169,7 @@ impl Call {
 
     /// Returns the time for each command or query.
     pub(super) fn timeout(&self) -> Option<Duration> {
-        self.metadata.timeout.map(|timeout| timeout.min(self.node.config().request_timeout))
+        self.metadata.timeout.map(|timeout| timeout.min(self.node.handle().config().request_timeout))
     }
 
     /// Whether the call has changed something, so that it must not be reported as refused.
@@ -180,15 +179,16 @@ impl Call {
 
     /// Whether a watch of this call stays open while the node has no leader.
     pub(super) fn waits_for_leader(&self) -> bool {
-        !self.metadata.needs_leader && self.node.unavailable().is_none()
+        !self.metadata.needs_leader && self.node.handle().unavailable().is_none()
     }
 
     /// Waits until the node has had no leader for as long as its watchers tolerate.
     pub(super) async fn until_leaderless(&self) -> Error {
-        let mut changes = self.node.leadership();
+        let node = self.node.handle();
+        let mut changes = node.leadership();
         while let Some(leadership) = changes.next().await {
             if leadership.leader_id.is_none()
-                && let Err(error) = wait_for_leader(&self.node, self.node.config().request_timeout).await
+                && let Err(error) = wait_for_leader(node, node.config().request_timeout).await
             {
                 return error;
             }
@@ -213,14 +213,14 @@ impl Call {
     where
         F: Future<Output = Result<T, RequestError>>,
     {
-        let Leadership { is_leader, term, .. } = self.node.leader();
+        let Leadership { is_leader, term, .. } = self.node.handle().leader();
         let done = match self.disconnect.clone().filter(|_| !self.has_written()) {
             Some(flag) => Box::pin(flag.scope(self.send_write(is_leader, attempt))).await,
             None => self.send_write(is_leader, attempt).await,
         };
         let done = done.map_err(|error| match error {
             // Only the deadline has passed.
-            RequestError::Unknown if self.node.leader().term == term => Error::TIMEOUT,
+            RequestError::Unknown if self.node.handle().leader().term == term => Error::TIMEOUT,
             error => self.failed(error),
         })?;
         self.has_written.store(true, Ordering::Relaxed);
@@ -248,7 +248,7 @@ impl Call {
     where
         F: Future<Output = Result<T, RequestError>>,
     {
-        let deadline = Instant::now() + self.timeout().unwrap_or(self.node.config().request_timeout);
+        let deadline = Instant::now() + self.timeout().unwrap_or(self.node.handle().config().request_timeout);
         let write = NumberedWrite {
             node: &self.node,
             sessions: &self.service.sessions,
@@ -344,21 +344,21 @@ impl Backend for Call {
     }
 
     fn level(&self) -> Level {
-        self.node.links().level()
+        self.node.handle().links().level()
     }
 
     fn max_txn_ops(&self) -> usize {
-        self.node.options().max_txn_ops.unwrap_or(raft_etcd::DEFAULT_MAX_TXN_OPS)
+        self.node.handle().options().max_txn_ops.unwrap_or(raft_etcd::DEFAULT_MAX_TXN_OPS)
     }
 
     fn max_txn_range_bytes(&self) -> usize {
         // The keys exist twice while the response is encoded.
-        (self.node.config().limits.buffer_mib << 20) / 2
+        (self.node.handle().config().limits.buffer_mib << 20) / 2
     }
 
     fn random(&self) -> u64 {
         // The node has got random numbers at its start. If it gets none now, the store refuses a repeated id.
-        getrandom::u64().unwrap_or(self.node.process())
+        getrandom::u64().unwrap_or(self.node.handle().process())
     }
 
     async fn commit(&self, command: kv::Command) -> Result<(kv::Answer, LogIndex), Error> {

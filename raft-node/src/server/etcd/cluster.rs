@@ -26,7 +26,7 @@ fn is_learner(member: &MemberStatus) -> bool {
 }
 
 fn members(call: &Call) -> MembersResponse {
-    let scheme = if call.node.config().tls.mode == TlsMode::Required { "https" } else { "http" };
+    let scheme = if call.node.handle().config().tls.mode == TlsMode::Required { "https" } else { "http" };
     let member = |member: MemberStatus| {
         let urls = vec![format!("{scheme}://{}", member.address)];
         Member {
@@ -39,24 +39,24 @@ fn members(call: &Call) -> MembersResponse {
     };
     MembersResponse {
         header: header(call),
-        members: call.node.members().members.into_iter().map(member).collect(),
+        members: call.node.handle().members().members.into_iter().map(member).collect(),
     }
 }
 
 fn find(call: &Call, id: u64) -> Option<MemberStatus> {
-    call.node.members().members.into_iter().find(|member| member_id(&member.node_id) == id)
+    call.node.handle().members().members.into_iter().find(|member| member_id(&member.node_id) == id)
 }
 
 /// Waits until this node knows the members of the moment of the call.
 async fn catch_up(call: &Call) -> Result<(), Error> {
-    Ok(call.node.catch_up(ReadOptions { timeout: call.timeout(), ..ReadOptions::default() }).await?)
+    Ok(call.node.handle().catch_up(ReadOptions { timeout: call.timeout(), ..ReadOptions::default() }).await?)
 }
 
 /// Lists the members. As in etcd, that needs no token: some clients ask before they log in, and
 /// `etcdctl endpoint health --cluster` checks only the members that it gets without one.
 pub(super) async fn member_list(call: &Call, request: MemberListRequest) -> Result<MembersResponse, Error> {
     if call.metadata.authorization.is_some() {
-        call.node.admit(call.metadata.credentials(), RequiredAccess::Token(TokenRole::Read)).await?;
+        call.node.handle().admit(call.metadata.credentials(), RequiredAccess::Token(TokenRole::Read)).await?;
     }
     if request.linearizable {
         catch_up(call).await?;
@@ -70,7 +70,7 @@ pub(super) async fn member_remove(
 ) -> Result<MembersResponse, Error> {
     catch_up(call).await?;
     let id = find(call, request.id).ok_or(Error::MEMBER_NOT_FOUND)?.node_id;
-    call.node.change_members(Change::Remove { id, force: false }, call.timeout()).await?;
+    call.node.handle().change_members(Change::Remove { id, force: false }, call.timeout()).await?;
     // This node may not have heard of the change yet, and never will if it was removed.
     let mut left = members(call);
     left.members.retain(|member| member.id != request.id);
@@ -87,10 +87,10 @@ pub(super) async fn member_promote(
         return Err(Error::MEMBER_NOT_LEARNER);
     }
     // The node would promote it whenever it has caught up, long after the client has seen an error.
-    if !has_caught_up(&call.node, &member.node_id).await.ok_or(Error::NO_LEADER)? {
+    if !has_caught_up(call.node.handle(), &member.node_id).await.ok_or(Error::NO_LEADER)? {
         return Err(Error::LEARNER_NOT_READY);
     }
-    call.node.change_members(Change::Promote { id: member.node_id }, call.timeout()).await?;
+    call.node.handle().change_members(Change::Promote { id: member.node_id }, call.timeout()).await?;
     let mut all = members(call);
     all.members.iter_mut().for_each(|member| member.is_learner &= member.id != request.id);
     Ok(all)
@@ -113,18 +113,18 @@ async fn has_caught_up(node: &Node, id: &NodeId) -> Option<bool> {
 /// Transfers leadership. Unlike etcd, any node accepts this.
 pub(super) async fn move_leader(call: &Call, request: MoveLeaderRequest) -> Result<HeaderResponse, Error> {
     let to: NodeId = find(call, request.target_id).ok_or(Error::BAD_TRANSFEREE)?.node_id;
-    call.node.transfer(Some(to), call.timeout()).await?;
+    call.node.handle().transfer(Some(to), call.timeout()).await?;
     Ok(HeaderResponse { header: header(call) })
 }
 
 pub(super) async fn status(call: &Call, _: Empty) -> Result<StatusResponse, Error> {
     let revision = calls::revision(call, Consistency::Stale).await?;
-    let status = call.node.status().await;
+    let status = call.node.status_report().await.status;
     let mut errors: Vec<String> =
         status.leader_id.is_none().then(|| Error::NO_LEADER.to_string()).into_iter().collect();
     errors.extend(alarms(call).iter().map(|alarm| format!("memberID:{} alarm:NOSPACE ", alarm.member_id)));
     // Tools divide by the size.
-    let db_size = call.node.node_metrics().store_bytes.get().max(1).cast_signed();
+    let db_size = call.node.handle().node_metrics().store_bytes.get().max(1).cast_signed();
     let origin = call.origin();
     let own = status.members.iter().find(|member| member.node_id == status.node_id);
     Ok(StatusResponse {
@@ -144,7 +144,7 @@ pub(super) async fn status(call: &Call, _: Empty) -> Result<StatusResponse, Erro
 /// Returns the alarms of this node.
 fn alarms(call: &Call) -> Vec<AlarmMember> {
     let no_space = AlarmMember { member_id: call.origin().member_id, alarm: AlarmType::NOSPACE };
-    let is_full = call.node.node_metrics().disk_full.get() > 0 || is_store_full(&call.node);
+    let is_full = call.node.handle().node_metrics().disk_full.get() > 0 || is_store_full(call.node.handle());
     is_full.then_some(no_space).into_iter().collect()
 }
 
@@ -183,7 +183,8 @@ pub(super) async fn health(call: &Call, request: HealthCheckRequest) -> Result<H
     if !request.service.is_empty() {
         return Err(Error::new(Code::NotFound, "unknown service"));
     }
-    let status = if call.node.is_serving() { ServingStatus::SERVING } else { ServingStatus::NOT_SERVING };
+    let status =
+        if call.node.handle().is_serving() { ServingStatus::SERVING } else { ServingStatus::NOT_SERVING };
     Ok(HealthCheckResponse { status })
 }
 
@@ -194,6 +195,6 @@ pub(super) async fn watch_health(call: Call, mut stream: BidiStream) -> Result<(
         if request.service.is_empty() { ServingStatus::SERVING } else { ServingStatus::SERVICE_UNKNOWN };
     stream.push(&HealthCheckResponse { status });
     stream.flush().await;
-    call.node.until_not_serving().await;
+    call.node.handle().until_not_serving().await;
     Err(Error::STOPPED)
 }

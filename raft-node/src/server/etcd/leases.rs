@@ -44,7 +44,7 @@ pub(super) async fn time_to_live(
     let mut found = calls::lease_time_to_live(call, request).await?;
     let lease = LeaseId(found.id.cast_unsigned());
     if found.ttl >= 0
-        && let Some(left_ms) = call.node.leader_lease_ttls(lease, 1).await.get(&lease)
+        && let Some(left_ms) = call.node.handle().leader_lease_ttls(lease, 1).await.get(&lease)
     {
         found.ttl = (left_ms / 1000).cast_signed();
     }
@@ -74,7 +74,7 @@ async fn keep(call: &Call, leases: Vec<i64>) -> KeepAliveResults {
     }
     let (respond, kept) = oneshot::channel();
     let keep_alives = PendingKeepAlive { leases, respond };
-    let caller = call.node.caller();
+    let caller = call.node.caller().named();
     {
         let mut all = call.service.keep_alives.lock();
         match all.iter_mut().find(|(other, _)| *other == caller) {
@@ -110,7 +110,7 @@ async fn keep_all(call: Call) {
 /// Takes the leases for the next entry. If there are none, the next stream starts another task.
 fn next_batch(call: &Call) -> Option<Vec<PendingKeepAlive>> {
     let mut all = call.service.keep_alives.lock();
-    let position = all.iter().position(|(caller, _)| *caller == call.node.caller())?;
+    let position = all.iter().position(|(caller, _)| *caller == call.node.caller().named())?;
     let waiting = &mut all[position].1;
     if waiting.is_empty() {
         all.swap_remove(position);

@@ -271,7 +271,7 @@ impl ResolvedMethod {
                 };
                 tokio::select! {
                     biased;
-                    () = call.node.until_not_serving() => Err(Error::STOPPED),
+                    () = call.node.handle().until_not_serving() => Err(Error::STOPPED),
                     error = call.until_leaderless(), if call.metadata.needs_leader => Err(error),
                     done = within(call.metadata.timeout, serve(call.detached(), stream)) => done,
                 }

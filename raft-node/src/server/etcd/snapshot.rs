@@ -10,8 +10,8 @@ use crate::disk::offline::Envelope;
 use crate::node::Consistency;
 
 pub(super) async fn snapshot(call: Call, mut stream: BidiStream) -> Result<(), Error> {
-    let timeout = call.node.backup_timeout();
-    let mut backup = call.node.backup(Consistency::Linearizable, timeout).await?;
+    let timeout = call.node.handle().backup_timeout();
+    let mut backup = call.node.handle().backup(Consistency::Linearizable, timeout).await?;
     let mut envelope = Envelope::default();
     while let Some(chunk) = backup.next().await? {
         call.node.check_admitted()?;

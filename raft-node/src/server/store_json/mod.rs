@@ -17,7 +17,7 @@ use raft_core::kv::{
 use raft_core::types::LogIndex;
 
 use crate::api::error::RequestError;
-use crate::node::{Node, ReadOptions, WatchRequest, WriteOptions};
+use crate::node::{AuthorizedNode, ReadOptions, WatchRequest, WriteOptions};
 use crate::server::http::query::{Query, WATCH};
 
 pub(crate) use parsed_object::{lease_id, wrong};
@@ -25,7 +25,7 @@ pub(crate) use request::{ConditionalWrite, OPERATION, TRANSACTION};
 
 /// `POST /api/txn`.
 pub(crate) async fn transact(
-    node: &Node,
+    node: &AuthorizedNode,
     body: &Bytes,
     options: WriteOptions,
 ) -> Result<Vec<u8>, RequestError> {
@@ -35,7 +35,7 @@ pub(crate) async fn transact(
 
 /// `POST /api/txn?consistency=stale`.
 pub(crate) async fn read_stale(
-    node: &Node,
+    node: &AuthorizedNode,
     body: &Bytes,
     options: ReadOptions,
 ) -> Result<Vec<u8>, RequestError> {
@@ -44,7 +44,7 @@ pub(crate) async fn read_stale(
         return Err(wrong("a transaction that writes cannot be stale: remove consistency=stale"));
     }
     // Clients compare the revision with the leader's, so it must not be that of a separate cluster.
-    node.check_can_forward()?;
+    node.handle().check_can_forward()?;
     let found = node.execute(&request, options, WriteOptions::default()).await?;
     match found.reply {
         Reply::Answer(Answer::Transacted(result)) => transaction_response(&result, found.revision),
@@ -64,7 +64,7 @@ fn transaction_response(result: &TransactionResult, revision: LogIndex) -> Resul
 
 /// Runs one operation if its conditions hold. Otherwise the error has the key as it is.
 pub(crate) async fn write_if(
-    node: &Node,
+    node: &AuthorizedNode,
     write: ConditionalWrite,
     options: WriteOptions,
 ) -> Result<Vec<u8>, RequestError> {
@@ -122,7 +122,11 @@ pub(crate) fn selected(query: &Query) -> Result<Keys, RequestError> {
 }
 
 /// `GET /api/keys`.
-pub(crate) async fn range(node: &Node, query: &Query, options: ReadOptions) -> Result<Vec<u8>, RequestError> {
+pub(crate) async fn range(
+    node: &AuthorizedNode,
+    query: &Query,
+    options: ReadOptions,
+) -> Result<Vec<u8>, RequestError> {
     let (mut page, revision) = node.read_range(listing(query)?, query.revision, options).await?;
     let sizes = query.truncate.map(|max| {
         let values = page.items.iter_mut().filter_map(|item| item.value.as_mut());

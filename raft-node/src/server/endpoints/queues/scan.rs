@@ -7,7 +7,7 @@ use raft_common::api::job_queue::{CLAIMS, DELAYED, ITEMS};
 use raft_core::kv::{Excerpt, Key, Keys, Listing, ListingContent, Store, Value};
 
 use crate::api::error::RequestError;
-use crate::node::{Consistency, ListRequest, Node, ReadOptions};
+use crate::node::{AuthorizedNode, Consistency, ListRequest, ReadOptions};
 use crate::server::http::query::JobState;
 
 const BATCH_KEYS: u32 = 1024;
@@ -19,14 +19,14 @@ const VALUE_BYTES: u32 = 128 << 10;
 /// Reads the store with the caller's permissions.
 #[derive(Clone, Copy)]
 pub(super) struct Reader<'a> {
-    node: &'a Node,
+    node: &'a AuthorizedNode,
     options: ReadOptions,
 }
 
 impl<'a> Reader<'a> {
     /// Checks that the caller may read a prefix. That makes the node catch up, so later reads are local.
     pub(super) async fn new(
-        node: &'a Node,
+        node: &'a AuthorizedNode,
         prefix: &str,
         options: ReadOptions,
     ) -> Result<Self, RequestError> {
@@ -89,7 +89,7 @@ impl Scan<'_> {
                 let texts = batch.map_while(|(key, _)| str::from_utf8(key).ok());
                 texts.take_while(|key| is_skipped(key)).last().map(str::to_owned)
             };
-            let Some(last) = self.reader.node.read_store(last_skipped).await? else { break };
+            let Some(last) = self.reader.node.handle().read_store(last_skipped).await? else { break };
             self.after = Some(last);
         }
         Ok(())
