@@ -181,7 +181,7 @@ fn start_here(
         snapshots: SnapshotState { in_memory, progress: watch::Sender::new(replica.snapshots()) },
         loop_latency: LoopLatency::new(),
         metrics,
-        server: Default::default(),
+        metrics_source: Default::default(),
         links,
         tls_context,
         authenticator,

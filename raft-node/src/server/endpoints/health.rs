@@ -13,7 +13,7 @@ use super::metrics::MetricsInput;
 use super::metrics_format::Format;
 use super::openapi::schemas;
 use super::request_metrics::RequestMetrics;
-use crate::node::{Node, RequestError, Role, Unready};
+use crate::node::{MetricsSource, Node, RequestError, Role, Status, Unready};
 use crate::server::http::problem::{Code, Problem};
 use crate::server::http::response::{self, Response};
 
@@ -94,7 +94,8 @@ pub(super) async fn health(call: &RequestContext<'_>) -> Result<Response, Proble
 
 /// `GET /metrics`.
 pub(super) async fn metrics(call: &RequestContext<'_>) -> Result<Response, Problem> {
-    let text = open_metrics(call.node.handle(), Some(call.api), resident_bytes()).await;
+    let status = call.node.status_report().await.status;
+    let text = open_metrics(call.node.handle(), &status, Some(call.api), resident_bytes());
     let format = Format::accepted(call.headers());
     let mut response = response::ok(format.media_type(), format.write(text));
     response.headers_mut().insert(VARY, HeaderValue::from_static("accept"));
@@ -105,18 +106,28 @@ impl Node {
     /// Returns the text of `GET /metrics` in the format of Prometheus, for a program that serves it beside
     /// its own metrics.
     pub async fn metrics(&self) -> String {
-        let api = self.server().get().and_then(|server| server.upgrade()?.downcast::<Api>().ok());
+        let source = self.metrics_source();
+        let status = self.status().await;
+        let text = match source {
+            Some(source) => source.render(&status),
+            None => open_metrics(self, &status, None, None),
+        };
+        Format::PlainText.write(text)
+    }
+}
+
+impl MetricsSource for Api {
+    fn render(&self, status: &Status) -> String {
         // The program reports its memory itself, and no metric may come twice.
-        Format::PlainText.write(open_metrics(self, api.as_deref(), None).await)
+        open_metrics(&self.node, status, Some(self), None)
     }
 }
 
 /// Returns the metrics as OpenMetrics. There is no `api` just after the start, and after the end.
-async fn open_metrics(node: &Node, api: Option<&Api>, resident: Option<u64>) -> String {
-    let status = node.status().await;
+fn open_metrics(node: &Node, status: &Status, api: Option<&Api>, resident: Option<u64>) -> String {
     let observed = MetricsInput {
-        status: &status,
-        limits: &api.map(|api| api.limits(&status)).unwrap_or_default(),
+        status,
+        limits: &api.map(|api| api.limits(status)).unwrap_or_default(),
         loop_latency: node.loop_latency(),
         metrics: node.node_metrics(),
         requests: if let Some(api) = api { &api.request_metrics } else { &RequestMetrics::new() },

@@ -53,7 +53,7 @@ pub(crate) async fn serve(listeners: Listeners, node: Node, shutdown: Receiver<b
     let connections = Connections::of_node(node.config());
     let acceptor = Arc::clone(node.acceptor());
     let api = Arc::new(dispatch::Api::new(node, Arc::clone(&connections), shutdown.clone()));
-    api.node.server().get_or_init(|| Arc::<dispatch::Api>::downgrade(&api));
+    api.node.set_metrics_source(Arc::<dispatch::Api>::downgrade(&api));
     let metrics = listeners.metrics.map(|it| metrics_listener::serve(it, Arc::clone(&api), shutdown.clone()));
     let main = futures_util::future::join_all(listeners.main.into_iter().map(|listener| {
         server::run(
