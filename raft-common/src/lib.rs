@@ -3,6 +3,13 @@
 #![forbid(unsafe_code)]
 
 pub mod api;
+pub mod backend;
+pub mod call;
 pub mod export_format;
+pub mod failure;
+pub mod leases;
+pub mod lock;
 pub mod network;
+pub mod session;
 pub mod system;
+pub mod wait;

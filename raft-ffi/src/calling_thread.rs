@@ -14,7 +14,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::ptr::{null, null_mut};
 
 use raft_common::system::threads;
-use raft_node::blocking::wait::init_thread_locals;
+use raft_common::wait::init_thread_locals;
 
 /// The stack size of Rust's threads. The default of musl is only 128 KiB.
 const STACK_BYTES: usize = 2 << 20;

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use pyo3::prelude::*;
+use raft_common::wait::ProcessLocal;
 use raft_fork::Process;
 use raft_fork::sync::Mutex;
-use raft_node::blocking::wait::ProcessLocal;
 use raft_node::blocking::{Client, Failure};
 use raft_node::client::{ClientConfig, ClientTls, Credentials, Token, TokenError};
 

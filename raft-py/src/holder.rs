@@ -1,7 +1,7 @@
 //! Exposes the value with which a lock names its holder.
 
 use pyo3::prelude::*;
-use raft_node::lock::holder::{self, Holder};
+use raft_common::lock::holder::{self, Holder};
 
 use crate::values::to_value;
 

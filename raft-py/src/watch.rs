@@ -6,8 +6,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use pyo3::prelude::*;
+use raft_common::api::rows::changes_to_json;
+use raft_common::wait::ProcessLocal;
 use raft_fork::sync;
-use raft_node::blocking::wait::ProcessLocal;
 use raft_node::blocking::{self, BlockingStore, Changes, Failure};
 use raft_node::store::{Changed, Watch, WatchRequest};
 use tokio::sync::Mutex;
@@ -62,7 +63,9 @@ impl Watcher {
     fn poll<'py>(&self, py: Python<'py>) -> PyResult<Option<Bound<'py, PyAny>>> {
         let watcher = self.open().map_err(|failure| to_py_err(py, failure))?;
         while_wanted(self.wanted.as_ref())(py)?;
-        let text = blocking(py, Options::default(), |call| watcher.poll_json(call))?;
+        let text = blocking(py, Options::default(), |call| {
+            Ok(watcher.try_next(call)?.as_ref().map(changes_to_json))
+        })?;
         text.map(|text| changes(py, &text)).transpose()
     }
 

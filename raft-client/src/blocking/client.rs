@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use super::wait::{ProcessLocal, Waiter};
+use raft_common::call::Options;
+use raft_common::wait::{ProcessLocal, Waiter};
+
 use super::{BlockingStore, Call, Failure};
 use crate::client::{self, ClientConfig, ClientTls, CreatedToken, Credentials, NewToken, RevokedToken};
 
@@ -10,6 +12,7 @@ use crate::client::{self, ClientConfig, ClientTls, CreatedToken, Credentials, Ne
 #[derive(Debug)]
 pub struct Client {
     client: ProcessLocal<client::Client>,
+    /// For C's queues, whose calls end when the client is stopped.
     #[doc(hidden)]
     pub waiter: Arc<Waiter>,
     store: BlockingStore,
@@ -73,7 +76,7 @@ impl Client {
         call: Call<'_>,
         work: impl AsyncFnOnce(client::Client) -> Result<T, client::ClientError>,
     ) -> Result<T, Failure> {
-        let client = self.client.with_options(call.options())?;
+        let client = self.client.with_options(Options::from_call(call))?;
         self.waiter.wait(call, async { work(client).await.map_err(Failure::from) })
     }
 

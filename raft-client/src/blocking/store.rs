@@ -5,14 +5,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use raft_common::backend::Backend;
+use raft_common::call::Options;
+use raft_common::lock::holder::lock_value;
+use raft_common::wait::{ProcessLocal, Waiter};
 use serde::de::DeserializeOwned;
 
 use super::lock::wait_for_background;
-use super::wait::{ProcessLocal, Waiter};
 use super::{Call, Failure, Leader, Lease, Lock, LockOptions, Watcher};
 use crate::client::Readiness;
-use crate::lock::holder::lock_value;
-use crate::store::backend::Backend;
 use crate::store::{
     Compare, Consistency, Deleted, IntoKeys, IntoValue, Item, KeyValue, LeaseId, LeaseInfo, Op,
     OperationResult, Range, RangeResponse, Request, Revision, SetOptions, Store, Ttl, Txn, TxnResponse,
@@ -37,6 +38,7 @@ macro_rules! mirror {
 }
 
 impl BlockingStore {
+    /// For an embedded node, whose calls share its `waiter`.
     #[doc(hidden)]
     pub fn new(store: Store, waiter: Arc<Waiter>) -> BlockingStore {
         BlockingStore { store: ProcessLocal::new(store), waiter }
@@ -138,18 +140,16 @@ impl BlockingStore {
         wait_for_background(self.waiter.is_owning_process(), Call::default(), self.store.release_all())
     }
 
-    /// Runs async requests with the options of `call`.
-    #[doc(hidden)]
+    /// Blocks until `work` is done, or `call` is interrupted. It gets a store with the options of `call`.
     pub fn call<T>(
         &self,
         call: Call<'_>,
         work: impl AsyncFnOnce(Store) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
-        self.waiter.wait(call, work(self.store.with(call.options())))
+        self.waiter.wait(call, work(self.store.with(Options::from_call(call))))
     }
 
     /// As [`Store::watch_raw`], with the options of `call`.
-    #[doc(hidden)]
     pub fn watch_raw(&self, request: WatchRequest, call: Call<'_>) -> Result<Watcher, Failure> {
         let watch = self.call(call, async |store| store.watch_raw(request).await)?;
         Ok(Watcher::new(watch, Arc::clone(&self.waiter)))
@@ -157,13 +157,6 @@ impl BlockingStore {
 
     pub(super) fn backend(&self) -> &dyn Backend {
         &*self.store.backend
-    }
-
-    /// Returns a clone whose calls end when `waiter` is stopped.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn with_waiter(&self, waiter: Arc<Waiter>) -> BlockingStore {
-        BlockingStore { waiter, ..self.clone() }
     }
 
     fn with(&self, store: Store) -> BlockingStore {

@@ -92,8 +92,7 @@ impl Token {
         Err(TokenError { origin: origin.to_owned(), reason: reason.to_owned() })
     }
 
-    /// The token itself.
-    #[doc(hidden)]
+    /// Returns the token itself, which is a secret.
     pub fn text(&self) -> &str {
         // The header was built from a string.
         self.header.to_str().ok().and_then(|header| header.strip_prefix("Bearer ")).unwrap_or_default()

@@ -11,7 +11,7 @@ use raft_common::api::protocol::{
 };
 use tokio::time::Instant;
 
-use crate::client::session::SequenceGuard;
+use raft_common::session::SequenceGuard;
 
 /// The maximum lengths of the target and the body of a multiplexed request.
 const MAX_MULTIPLEXED_TARGET: usize = 2 << 10;

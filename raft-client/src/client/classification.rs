@@ -2,6 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
+use raft_common::api::http::ApiResponse;
 use raft_common::api::protocol::{
     CONFLICTING_DATA, ErrorCause, OBJECT_HALTED, OBJECT_HEALING, PROBLEM_TYPE, SESSION_EXPIRED, STORE_FULL,
 };
@@ -9,7 +10,7 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 
 use super::api_request::{ApiRequest, Idempotency};
-use super::connection::{ApiResponse, Endpoint, TransportError};
+use super::connection::{Endpoint, TransportError};
 use super::error::{ClientError, EndpointFailure};
 use super::retry_state::RetryState;
 

@@ -14,6 +14,7 @@ use hyper::client::conn::http1::{self, SendRequest};
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HOST, HeaderValue};
 use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
+use raft_common::api::http::ApiResponse;
 use raft_common::api::protocol::RAFT_REVISION;
 use raft_common::api::protocol::percent::{self, Plus};
 use raft_common::network::address::split as split_address;
@@ -132,22 +133,9 @@ pub(super) struct Endpoint {
     pub(super) liveness: Liveness,
 }
 
-/// A complete response.
-#[derive(Clone, Debug)]
-#[doc(hidden)]
-pub struct ApiResponse {
-    /// The endpoint that responded.
-    pub(crate) endpoint: String,
-    pub status: u16,
-    pub content_type: Cow<'static, str>,
-    pub revision: Option<u64>,
-    pub body: Bytes,
-}
-
 /// Why a request got no response.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
-#[doc(hidden)]
 pub enum TransportError {
     /// The endpoint has not received the request.
     NotSent(String),

@@ -2,9 +2,9 @@
 
 use raft_common::api::protocol::ErrorCause;
 
-use crate::client::session::NoRandomNumbers;
-pub use crate::failure::EndpointFailure;
-use crate::failure::{Failure, FailureCode};
+pub use raft_common::failure::EndpointFailure;
+use raft_common::failure::{Failure, FailureCode};
+use raft_common::session::NoRandomNumbers;
 
 /// Why a call failed. Each message is one line.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -113,12 +113,6 @@ impl From<ClientError> for Failure {
             ClientError::System(_) => (FailureCode::System, Vec::new()),
         };
         Failure { endpoints, ..Failure::new(code, message) }
-    }
-}
-
-impl From<NoRandomNumbers> for Failure {
-    fn from(error: NoRandomNumbers) -> Failure {
-        Failure::new(FailureCode::System, error.to_string())
     }
 }
 

@@ -27,8 +27,7 @@ pub struct ClusterStatus {
     pub endpoints: Vec<NodeView>,
     /// The members that are not among them.
     pub other_members: Vec<NodeView>,
-    /// The complete responses by address. [`Status`] is released, and cannot gain fields.
-    #[doc(hidden)]
+    /// The complete responses by address. They have more fields than [`Status`].
     pub documents: BTreeMap<String, Value>,
 }
 
@@ -40,18 +39,20 @@ impl ClusterStatus {
     }
 
     /// The statuses of the nodes that responded.
-    #[doc(hidden)]
     pub fn observations(&self) -> Observations<'_> {
         self.responses().map(|(_, status)| status).collect()
     }
 
-    /// Checks that the endpoints whose status `counts` have one cluster ID. The other members never count,
-    /// because the address of a dead one may have been reused.
+    /// Checks that the endpoints have one cluster ID. The other members do not count, because the address of
+    /// a dead one may have been reused.
     ///
     /// # Errors
     /// `InvalidInput`, with the endpoints of each cluster.
-    #[doc(hidden)]
-    pub fn check_single_id(&self, counts: impl Fn(&Status) -> bool) -> Result<(), ClientError> {
+    pub fn check_single_id(&self) -> Result<(), ClientError> {
+        self.check_single_id_among(|_| true)
+    }
+
+    fn check_single_id_among(&self, counts: impl Fn(&Status) -> bool) -> Result<(), ClientError> {
         let mut found: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
         for NodeView { endpoint, status } in &self.endpoints {
             if let Ok(status) = status
@@ -127,10 +128,9 @@ impl Client {
     /// `InvalidInput` if the endpoints belong to two clusters that both have a leader, or if a member runs
     /// twice: copies of a cluster have the same ID. Different address lists prove nothing, because of
     /// proxies.
-    #[doc(hidden)]
     pub async fn check_single_cluster(&self, cluster: &ClusterStatus) -> Result<(), ClientError> {
         let observations = cluster.observations();
-        cluster.check_single_id(|status| observations.leader_of(status).is_some())?;
+        cluster.check_single_id_among(|status| observations.leader_of(status).is_some())?;
         let mut known: Vec<&Status> = cluster.responses().map(|(_, status)| status).collect();
         let runs_elsewhere = |member: &&Member| {
             let mut named = known.iter().filter(|status| status.node_id == member.node_id);
@@ -180,7 +180,6 @@ impl Client {
     ///
     /// # Errors
     /// See [`ClientError`].
-    #[doc(hidden)]
     pub async fn diagnose(&self) -> Result<(Explanation, Verdict), ClientError> {
         let began = Instant::now();
         let first: Explanation = self.report(WHY_PATH).await?;

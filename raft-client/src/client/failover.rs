@@ -8,17 +8,18 @@ use std::time::Duration;
 
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
+use raft_common::api::http::ApiResponse;
+use raft_common::leases::keep_alive::CallOnDrop;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::api_request::ApiRequest;
 use super::classification::{AttemptOutcome, classify_response, is_no_leader, is_outcome, refusal};
-use super::connection::{ApiResponse, Connection, DIAL_TIMEOUT, Endpoint, TransportError};
+use super::connection::{Connection, DIAL_TIMEOUT, Endpoint, TransportError};
 use super::endpoints::Endpoints;
 use super::error::ClientError;
 use super::liveness::{NodeHealth, with_stall_callback};
 use super::local_endpoint::LocalEndpoint;
 use super::retry_state::{AttemptSlot, Backoff, RetryState};
-use crate::leases::keep_alive::CallOnDrop;
 
 /// The result of a call that got a response.
 pub(super) enum CallOutcome {

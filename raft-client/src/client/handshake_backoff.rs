@@ -6,7 +6,7 @@ use std::time::Duration;
 use raft_fork::sync::Mutex;
 use tokio::time::{Instant, sleep_until};
 
-use super::retry_state::with_jitter;
+use raft_common::system::with_jitter;
 
 /// A timeout counts as a sign of overload only if the handshake had this much time. With less, the node may
 /// just be distant.

@@ -2,11 +2,12 @@
 
 use hyper::header::HeaderMap;
 use hyper::{Method, Response};
+use raft_common::api::http::ApiResponse;
 use raft_common::network::tls::Connector;
 use tokio::time::Instant;
 
 use super::api_request::{ApiRequest, Idempotency};
-use super::connection::{ApiResponse, Endpoint, JSON, StreamedBody, TransportError};
+use super::connection::{Endpoint, JSON, StreamedBody, TransportError};
 use super::error::ClientError;
 
 /// An HTTP server and the connections to it. No request is retried.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use raft_common::api::http::ApiResponse;
 use raft_common::system::background::Spawner;
 use raft_common::system::single_flight::SingleFlight;
 use raft_fork::sync::Mutex;
@@ -13,7 +14,7 @@ use tokio::time::{Instant, sleep};
 
 use super::api_request::ApiRequest;
 use super::classification::is_no_leader;
-use super::connection::{ApiResponse, Endpoint};
+use super::connection::Endpoint;
 
 /// The longest pause between two checks of a node that a call waits for.
 const MAX_CHECK_INTERVAL: Duration = Duration::from_millis(500);

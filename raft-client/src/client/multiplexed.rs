@@ -9,13 +9,14 @@ use std::pin::{Pin, pin};
 use std::task::{Context, Poll};
 
 use bytes::{Buf as _, Bytes, BytesMut};
+use raft_common::api::http::ApiResponse;
 use raft_common::api::protocol::MULTIPLEX_PATH;
 use raft_common::api::protocol::frames::{self, Frame, UPGRADE_PROTOCOL};
 use raft_common::network::tls::Stream;
 use tokio::io::{AsyncReadExt as _, AsyncWrite as _};
 use tokio::sync::{mpsc, oneshot};
 
-use super::connection::{ApiResponse, MAX_RESPONSE_BYTES, TransportError, media_type};
+use super::connection::{MAX_RESPONSE_BYTES, TransportError, media_type};
 use super::upgrade::request_upgrade;
 use crate::client::Token;
 
@@ -37,7 +38,6 @@ type CallResult = Result<ApiResponse, TransportError>;
 
 /// Sends calls. The connection ends once all clones are dropped and all responses have arrived.
 #[derive(Clone, Debug)]
-#[doc(hidden)]
 pub struct MultiplexedConnection {
     /// The address at the other end.
     pub(super) peer: Option<SocketAddr>,

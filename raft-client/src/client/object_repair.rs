@@ -12,7 +12,6 @@ use super::{Client, ClientError, NodeView, Shared};
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The result of a repair.
-#[doc(hidden)]
 #[derive(Debug, Deserialize, Serialize)]
 pub struct RepairedObject {
     success: bool,
@@ -27,14 +26,16 @@ impl Client {
     ///
     /// # Errors
     /// See [`ClientError`]; `InvalidInput` if no such member responds.
-    #[doc(hidden)]
     pub async fn repair_object(&self, name: &str, from: &str) -> Result<RepairedObject, ClientError> {
         let member = self.only_member(from).await?;
         member.send_admin(Method::POST, "/api/repair", json!({ "object": name, "from": from })).await
     }
 
-    /// Returns a client that sends requests only to this member.
-    pub(super) async fn only_member(&self, member: &str) -> Result<Client, ClientError> {
+    /// Returns a client that sends requests only to the member with this ID.
+    ///
+    /// # Errors
+    /// See [`ClientError`]; `InvalidInput` if no such member responds.
+    pub async fn only_member(&self, member: &str) -> Result<Client, ClientError> {
         let address = self.with_timeout(self.timeout.min(SEARCH_TIMEOUT)).address_of(member).await?;
         let endpoints = &self.shared.endpoints;
         self.only(&address).or_else(|_| {
@@ -48,7 +49,7 @@ impl Client {
         // Another cluster may use the address of a member that has stopped.
         let cluster_id = self.status().await?.cluster_id;
         let cluster = self.cluster_status().await;
-        cluster.check_single_id(|_| true)?;
+        cluster.check_single_id()?;
         let is_it = |view: &NodeView| {
             view.status.as_ref().is_ok_and(|it| it.node_id == member && it.cluster_id == cluster_id)
         };

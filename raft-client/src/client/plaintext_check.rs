@@ -12,6 +12,7 @@ use hyper::Version;
 use hyper::client::conn::http1;
 use hyper::header::{CONNECTION, HOST};
 use hyper_util::rt::TokioIo;
+use raft_common::api::http::ApiResponse;
 use raft_common::api::protocol::{ErrorCause, LIVENESS_PATH};
 use raft_common::network::tls::Stream;
 use raft_fork::sync::Mutex;
@@ -19,7 +20,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use super::api_request::ApiRequest;
 use super::classification::refusal;
-use super::connection::{ApiResponse, Endpoint, TransportError, describe, read};
+use super::connection::{Endpoint, TransportError, describe, read};
 use super::liveness::with_stall_callback;
 use super::pool::STALL_TIMEOUT;
 

@@ -2,23 +2,23 @@
 
 use std::time::Duration;
 
+use raft_common::api::http::ApiResponse;
 use raft_common::network::tls::Connector;
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
 use super::api_request::ApiRequest;
-use super::connection::{ApiResponse, Endpoint};
+use super::connection::Endpoint;
 use super::error::ClientError;
 use crate::client::Token;
 
-/// A node to poll.
+/// Polls one node over a connection of its own, without retries or failover. See
+/// [`Client::probes`](super::Client::probes).
 #[derive(Debug)]
-#[doc(hidden)]
 pub struct Probe(Endpoint);
 
 /// Why a node did not respond.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct ProbeError {
     /// Whether the time ran out: the node may be running but hang. Otherwise nothing responded at that
     /// address.
@@ -35,6 +35,7 @@ impl Probe {
     ///
     /// # Errors
     /// `InvalidInput`.
+    #[doc(hidden)]
     pub fn new(address: &str, connector: &Connector, tokens: Vec<Token>) -> Result<Probe, ClientError> {
         let mut endpoint = Endpoint::parse(address, connector)?;
         endpoint.tokens = tokens;
@@ -51,7 +52,7 @@ impl Probe {
         &self.0.address
     }
 
-    /// Requests one of the node's reports.
+    /// Requests one of the node's JSON reports, such as `/api/status`.
     ///
     /// # Errors
     /// When no readable response arrived in time.

@@ -1,31 +1,11 @@
 //! Forwards requests unchanged, for a server between a web page and the cluster.
 
-use std::time::Duration;
+use raft_common::api::http::ApiResponse;
+use raft_common::api::http::ProxyRequest;
+use raft_common::api::protocol::is_for_operators;
 
-use bytes::Bytes;
-use hyper::Method;
-use hyper::header::HeaderMap;
-
-use super::administration::is_for_operators;
 use super::api_request::{ApiRequest, Idempotency};
-use super::connection::ApiResponse;
 use super::{Client, ClientError, Token};
-
-/// A request to forward.
-#[derive(Debug)]
-#[doc(hidden)]
-pub struct ProxyRequest {
-    pub method: Method,
-    /// The encoded path and query, without `timeout_ms`.
-    pub target: String,
-    pub content_type: Option<&'static str>,
-    pub body: Bytes,
-    /// The idempotency key of a write, and its conditions; `None` for a read. With the key, the write happens
-    /// once even if several nodes receive it.
-    pub write: Option<HeaderMap>,
-    /// The time limit; `None` for the client's default.
-    pub timeout: Option<Duration>,
-}
 
 impl Client {
     /// The tokens that forwarded requests may carry.
@@ -34,8 +14,7 @@ impl Client {
         self.shared.endpoints.given.iter().flat_map(|endpoint| endpoint.tokens.clone()).collect()
     }
 
-    /// Whether forwarded requests may use a client certificate.
-    #[doc(hidden)]
+    /// Whether the client identifies itself with a certificate.
     pub fn has_certificate(&self) -> bool {
         self.shared.endpoints.connector.has_client_certificate
     }

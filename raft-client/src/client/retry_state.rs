@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use raft_common::system::background::Spawner;
 use raft_common::system::in_flight::InFlightGuard;
+use raft_common::system::with_jitter;
 use raft_fork::sync::Mutex;
 use tokio::time::{Instant, sleep};
 
@@ -288,14 +289,6 @@ impl Backoff {
         self.rounds = (self.rounds + 1).min(16);
         with_jitter((Duration::from_millis(10) * (1 << self.rounds)).min(MAX_BACKOFF))
     }
-}
-
-/// Returns a random duration between half of `max` and `max`.
-#[must_use]
-pub fn with_jitter(max: Duration) -> Duration {
-    // Without random numbers, all clients pause for the same time. That is slower, but not wrong.
-    let share = getrandom::u32().unwrap_or(u32::MAX) % 1000;
-    max / 2 + max * share / 2000
 }
 
 #[cfg(test)]

@@ -6,15 +6,16 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hyper::Method;
+use raft_common::api::http::ApiResponse;
+use raft_common::session::{OPEN_SESSION_TIMEOUT, SequenceGuard};
 use raft_fork::sync::Mutex;
 use serde_json::json;
 use tokio::time::{Instant, timeout_at};
 
 use super::api_request::{ApiRequest, Idempotency};
-use super::connection::{ApiResponse, JSON};
+use super::connection::JSON;
 use super::failover::CallOutcome;
 use super::retry_state::RetryState;
-use super::session::{OPEN_SESSION_TIMEOUT, SequenceGuard};
 use super::{Client, ClientError, wire};
 
 /// How often a write starts again with a new session, because the cluster does not know the old one.

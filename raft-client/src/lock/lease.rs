@@ -2,20 +2,20 @@
 
 use std::fmt;
 use std::future::pending;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use raft_common::failure::{Failure, FailureCode};
+use raft_common::leases::keep_alive::{CallOnDrop, LeaseState};
+use raft_common::leases::{REVOKE_TIMEOUT, Registration};
+use raft_common::session::random_number;
 use raft_common::system::background::ActiveRuntime;
 use raft_fork::sync::Mutex;
 use tokio::sync::{OnceCell, oneshot};
 use tokio::time::{sleep, timeout};
 
-use crate::client::session::random_number;
-use crate::failure::{Failure, FailureCode};
-use crate::leases::keep_alive::{CallOnDrop, LeaseState};
-use crate::leases::{REVOKE_TIMEOUT, Registration};
-use crate::store::{Compare, Comparison, LeaseId, Op, Revision, Store, millis};
+use crate::store::{Compare, Comparison, LeaseId, LeaseRequests, Op, Store, millis};
 
 pub(super) const LOG_TARGET: &str = "raft_node::lock";
 /// For how long beyond its TTL the revocation of a lease is retried. A lease outlasts an outage of the
@@ -39,8 +39,6 @@ struct Shared {
     store: Store,
     runtime: ActiveRuntime,
     lock_name: Option<String>,
-    /// The key of the lock that it holds, and the revision that created it.
-    lock_key: OnceLock<(String, Revision)>,
     /// After a release: whether the lease was held until then.
     released: OnceCell<bool>,
     is_disposed: AtomicBool,
@@ -76,7 +74,6 @@ impl Lease {
             registration: store.backend.lease_registry().register(state)?,
             store: store.clone(),
             lock_name: lock_name.map(str::to_owned),
-            lock_key: OnceLock::new(),
             released: OnceCell::new(),
             is_disposed: false.into(),
             is_loss_logged: Mutex::new(false),
@@ -101,7 +98,7 @@ impl Lease {
         let shared = Arc::clone(&lease.shared);
         lease.shared.runtime.spawn(async move {
             let state = &shared.registration.state;
-            state.keep(&shared.store, ttl / 4).await;
+            state.keep(&LeaseRequests(&shared.store), ttl / 4).await;
             let was_relied_on = state.lose();
             // The cluster has chosen the ID. After a restore, it may be that of another lease.
             if was_relied_on && !state.is_closed() {
@@ -109,13 +106,6 @@ impl Lease {
             }
         });
         Ok(lease)
-    }
-
-    /// Stops the renewal of an adopted lease that has ended with its key, and so needs no revocation.
-    #[doc(hidden)]
-    pub fn forget(&self) {
-        self.shared.registration.set_revoked();
-        self.state().end();
     }
 
     /// Grants the lease, and reports its loss from now on.
@@ -146,12 +136,6 @@ impl Lease {
         self.shared.runtime.spawn(Arc::clone(&self.shared).grant_and_renew(timeout, report));
         granted.await.map_err(|_| Failure::new(FailureCode::Failed, "the task of a lease has failed"))??;
         self.check_open()
-    }
-
-    /// Makes a release delete this key even if it was detached from the lease. Only the first call counts.
-    #[doc(hidden)]
-    pub fn set_lock_key(&self, key: &str, created: Revision) {
-        let _ = self.shared.lock_key.set((key.to_owned(), created));
     }
 
     /// Returns the local state of the lease, which keeps no connection open.
@@ -213,7 +197,7 @@ impl Lease {
         self.release_within(self.store().timeout()).await
     }
 
-    #[doc(hidden)]
+    /// As [`Lease::release`], with this time limit instead of the store's.
     pub async fn release_within(&self, timeout: Duration) -> Result<(), Failure> {
         let was_held = self.state().end();
         let shared = Arc::clone(&self.shared);
@@ -302,7 +286,7 @@ impl Shared {
             return;
         }
         // More often than other leases, so that a holder has time to stop its work before the expiry.
-        state.keep(&self.store, state.ttl() / 4).await;
+        state.keep(&LeaseRequests(&self.store), state.ttl() / 4).await;
         if state.lose() {
             self.log_loss();
         }
@@ -313,7 +297,7 @@ impl Shared {
         self.registration.state.end();
         let _retry = CallOnDrop(Some(|| self.dispose()));
         let is_intact = match self.request_revocation(timeout).await? {
-            Some(keys) => keys > 0 || self.lock_key.get().is_none(),
+            Some(keys) => keys > 0 || self.registration.lock_key().is_none(),
             None => self.registration.has_several_attempts(),
         };
         if !is_intact {
@@ -324,7 +308,7 @@ impl Shared {
 
     /// An overwritten key outlasts its lease, and would block etcd's clients.
     async fn delete_detached_key(&self, timeout: Duration) {
-        let Some((key, created)) = self.lock_key.get() else { return };
+        let Some((key, created)) = self.registration.lock_key() else { return };
         let is_ours = Compare::created(key, Comparison::Equal, *created);
         // The condition fails if the key is gone. The caller reports the loss in any case.
         let _ = self.store.with_timeout(timeout).write_if(vec![is_ours], Op::delete(key)).await;

@@ -18,12 +18,9 @@
 //! Contenders get a lock in the order of their arrival. An election is a lock whose holder publishes a value.
 //! Locks and elections of the same name exclude each other in Rust, C, Python, the CLI and etcd's clients.
 
-#[doc(hidden)]
-pub mod holder;
 mod lease;
 mod observer;
-#[doc(hidden)]
-pub mod queue;
+mod queue;
 
 use std::fmt;
 use std::future::pending;
@@ -33,16 +30,16 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde_json::json;
 
-use crate::failure::{Failure, FailureCode};
 use crate::store::{Compare, IntoValue, KeyValue, Revision, Store, Value, validated};
-use holder::{Holder, lock_value};
 pub use lease::Lease;
 pub use observer::ElectionObserver;
 pub(crate) use observer::next_leader;
+use raft_common::failure::{Failure, FailureCode};
+use raft_common::lock::check_name;
+use raft_common::lock::holder::{Holder, lock_value};
 
 /// The [`Leader::value`] of a lock that is not an election.
-#[doc(hidden)]
-pub const NO_VALUE: Value = Value::Json(Bytes::from_static(b"null"));
+const NO_VALUE: Value = Value::Json(Bytes::from_static(b"null"));
 
 type OutageCallback = Arc<dyn Fn(&Failure) + Send + Sync>;
 
@@ -111,7 +108,7 @@ pub struct Leader {
 }
 
 impl Leader {
-    #[doc(hidden)]
+    /// Describes a leader, such as one that the program has stored.
     #[must_use]
     pub fn new(value: Value, token: u64) -> Leader {
         Leader { value, token }
@@ -260,8 +257,12 @@ impl Store {
 
     /// Returns the leader of an election or the holder of a lock, if there is one. The read is linearizable.
     pub async fn election_leader(&self, name: &str) -> Result<Option<Leader>, Failure> {
-        queue::check_name(name)?;
-        let (oldest_first, _) = queue::contenders(self, name, true).await?;
-        Ok(oldest_first.into_iter().next().map(Leader::of))
+        Ok(self.contenders(name).await?.into_iter().next().map(Leader::of))
+    }
+
+    /// Returns the keys in the queue of a lock or an election, the holder's first. The read is linearizable.
+    pub async fn contenders(&self, name: &str) -> Result<Vec<KeyValue>, Failure> {
+        check_name(name)?;
+        Ok(queue::contenders(self, name, true).await?.0)
     }
 }

@@ -7,11 +7,12 @@ use std::time::Duration;
 
 use futures_util::stream::{BoxStream, unfold};
 use futures_util::{Stream, StreamExt as _};
+use raft_common::failure::{Failure, FailureCode};
+use raft_common::lock::check_name;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Leader;
-use super::queue::{RETRY_DELAY, check_name, contenders};
-use crate::failure::{Failure, FailureCode};
+use super::queue::{RETRY_DELAY, contenders};
 use crate::store::{IntoKeys as _, Store, prefix};
 
 /// How often the leader is read again without an event. The watched node may hang, and the end of a lease

@@ -4,13 +4,14 @@ use std::pin::pin;
 use std::time::Duration;
 
 use futures_util::future::select;
-pub use raft_core::kv::{leases_named_by, lock_name};
+use raft_common::failure::{Failure, FailureCode};
+use raft_common::lock::check_name;
+use raft_core::kv::leases_named_by;
 use tokio::sync::{SemaphorePermit, oneshot};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::lease::LOG_TARGET;
 use super::{Lease, Lock, LockOptions};
-use crate::failure::{Failure, FailureCode};
 use crate::store::{
     Compare, Comparison, Consistency, KeyValue, KeyValueExt as _, LeaseId, Range, Revision, SetOptions,
     Store, Value, prefix,
@@ -67,13 +68,6 @@ async fn contend(
     acquired
 }
 
-pub fn check_name(name: &str) -> Result<(), Failure> {
-    if name.is_empty() {
-        return Err(Failure::bad_request("the name of the lock is empty: use one such as locks/report"));
-    }
-    Ok(())
-}
-
 /// Sets a contender's key if it was created at the revision `created`, which is 0 for a new key. Returns the
 /// revision of the write.
 pub(super) async fn put(
@@ -103,7 +97,7 @@ impl Contender<'_> {
         loop {
             let (key, created) = self.enqueue(slot).await?;
             let lease = slot.as_ref().expect("it was just set");
-            lease.set_lock_key(&key, created);
+            lease.registration().set_lock_key(&key, created);
             if !lease.is_held() && is_retry {
                 // With a TTL shorter than two writes take, every attempt would end like the last one.
                 return Err(self.expired());
@@ -264,7 +258,7 @@ impl Contender<'_> {
 }
 
 /// Returns the contenders from the oldest on, and the revision of that list.
-pub async fn contenders(
+pub(super) async fn contenders(
     store: &Store,
     name: &str,
     values: bool,

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use raft_common::api::rows::row_or_null;
+use raft_common::failure::{Failure, FailureCode};
 use raft_core::kv::{Attach, Operand};
 
 use super::lease::millis;
@@ -11,7 +12,6 @@ use super::{
     Compare, Comparison, IntoKeys, IntoValue, LeaseId, Op, OperationResult, Range, Revision, Store, Txn,
     Written,
 };
-use crate::failure::{Failure, FailureCode};
 
 /// The conditions and the lease of [`Store::set_with`]. All conditions must hold.
 #[derive(Clone, Debug, Default)]

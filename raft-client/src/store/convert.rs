@@ -7,11 +7,11 @@ use bytes::Bytes;
 use raft_common::api::encoding_check::{EncodingCheck, Format};
 use raft_common::api::floats::read_exactly;
 use raft_common::api::value;
+use raft_common::failure::Failure;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::{KeyValue, Keys, Value};
-use crate::failure::Failure;
 
 /// Stores any `Serialize` type as JSON: `store.set("limits", Json(&limits))`. Floats must be finite.
 #[derive(Clone, Copy, Debug)]

@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use raft_common::api::protocol::{MAX_LEASE, MAX_LEASES_PER_PAGE};
+use raft_common::failure::{Failure, FailureCode};
+use raft_common::leases::keep_alive::LeaseBackend;
+use raft_common::leases::{REVOKE_TIMEOUT, Revocations};
 use raft_common::system::background::ActiveRuntime;
 use tokio::time::timeout;
 
 use super::{Consistency, LeaseId, LeaseInfo, Range, Store};
-use crate::failure::{Failure, FailureCode};
-use crate::leases::keep_alive::LeaseBackend;
-use crate::leases::{REVOKE_TIMEOUT, Revocations};
 
 impl Store {
     /// Creates a lease that the caller has to renew. [`Store::lease`] renews it automatically.
@@ -124,13 +124,15 @@ impl Store {
     }
 }
 
-#[doc(hidden)]
-impl LeaseBackend for Store {
+/// Sends the requests that keep a lease alive through a store.
+pub(crate) struct LeaseRequests<'a>(pub(crate) &'a Store);
+
+impl LeaseBackend for LeaseRequests<'_> {
     async fn keep(&self, lease: u64, limit: Duration) -> Result<(), Failure> {
         // The request times out first, so that a client notices an unresponsive endpoint.
-        let store = self.with_timeout(limit - limit / 10);
+        let store = self.0.with_timeout(limit - limit / 10);
         match timeout(limit, store.renew_in_batch(LeaseId(lease))).await {
-            Ok(Err(failure)) if self.backend.is_stopped() => {
+            Ok(Err(failure)) if self.0.backend.is_stopped() => {
                 Err(Failure::new(FailureCode::LeaseNotFound, failure.message))
             }
             Ok(renewed) => renewed,
@@ -141,14 +143,14 @@ impl LeaseBackend for Store {
     }
 
     async fn revoke(&self, lease: u64, limit: Duration) -> Result<(), Failure> {
-        self.with_timeout(limit).revoke_lease(LeaseId(lease)).await.map(drop)
+        self.0.with_timeout(limit).revoke_lease(LeaseId(lease)).await.map(drop)
     }
 
     async fn is_key_lost(&self, key: &str, lease: u64, limit: Duration) -> bool {
-        let store = self.with_timeout(limit).with_consistency(Consistency::Linearizable);
+        let store = self.0.with_timeout(limit).with_consistency(Consistency::Linearizable);
         match store.range(Range::new(key).keys_only()).await {
             Ok(found) => found.items.iter().all(|item| item.lease != Some(LeaseId(lease))),
-            Err(_) => self.backend.is_stopped(),
+            Err(_) => self.0.backend.is_stopped(),
         }
     }
 }

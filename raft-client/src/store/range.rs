@@ -1,12 +1,12 @@
 //! Reads ranges of keys.
 
+use raft_common::backend::PageRequest;
+use raft_common::failure::Failure;
 use raft_core::kv::{Listing, ListingContent};
 
-use super::backend::PageRequest;
 use super::convert::key_bytes;
 use super::txn::check_keys;
 use super::{IntoKeys, KeyValue, Revision, Store};
-use crate::failure::Failure;
 
 /// Which keys to read, and how. By default: all selected keys with their values, in ascending byte order.
 #[derive(Clone, Debug)]

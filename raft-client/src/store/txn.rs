@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
+use raft_common::failure::{Failure, FailureCode};
 use raft_core::kv::{Attach, Block, Condition, Effect, Key, Listing, Operand, Operation, Set, Transaction};
 
 use super::convert::{key_bytes, validated};
 use super::lease::{check_lease, millis};
 use super::{Comparison, IntoKeys, IntoValue, Keys, LeaseId, OperationResult, Range, Revision, Store};
-use crate::failure::{Failure, FailureCode};
 
 /// A condition that must hold for every selected key. The revisions and the version of a missing key are 0.
 #[derive(Clone, Debug)]
@@ -194,8 +194,10 @@ impl Txn {
         self
     }
 
-    /// The approximate size of its keys and values.
-    #[doc(hidden)]
+    /// Returns the approximate size of its keys and values.
+    ///
+    /// # Errors
+    /// `BadRequest` if an operation is invalid.
     pub fn size_in_bytes(&self) -> Result<usize, Failure> {
         let of_keys = |keys: &Keys| match keys {
             Keys::One(key) => key.len(),
@@ -272,7 +274,7 @@ impl Store {
         }
         let (result, revision) = self.backend.transact(Transaction { blocks }, self.options).await?;
         if result.first_omitted_read().is_some() {
-            return Err(Failure::omitted_read(result.has_writes()));
+            return Err(raft_common::failure::omitted_read(result.has_writes()));
         }
         let succeeded = result.succeeded;
         let mut results = result.results;

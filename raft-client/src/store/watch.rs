@@ -8,10 +8,11 @@ use std::task::{Context, Poll, ready};
 use futures_util::Stream;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FusedStream;
+use raft_common::api::normalize_deletions;
+use raft_common::backend::{ChangeSource, Progress};
+use raft_common::failure::Failure;
 
-use super::backend::{ChangeSource, Progress};
-use super::{Changed, Changes, IntoKeys, Revision, Store, WatchRequest};
-use crate::failure::Failure;
+use super::{Changes, IntoKeys, Revision, Store, WatchRequest};
 
 /// A [`Stream`] of changes: one item for each revision, once and in order. Dropping it ends the watch.
 ///
@@ -38,30 +39,7 @@ fn next_change(mut source: Box<dyn ChangeSource>) -> PendingChange {
     })
 }
 
-/// Replaces the last properties of deleted keys with those that [`Watch`] documents.
-#[doc(hidden)]
-#[must_use]
-pub fn normalize_deletions(mut event: Changes) -> Changes {
-    for Changed { now, .. } in event.changes.iter_mut().filter(|change| change.deleted) {
-        now.revision = event.revision;
-        now.created = Revision::ZERO;
-        now.version = 0;
-        now.lease = None;
-    }
-    event
-}
-
 impl Watch {
-    #[doc(hidden)]
-    pub fn new(source: impl ChangeSource) -> Watch {
-        Watch {
-            progress: source.progress(),
-            pending: next_change(Box::new(source)),
-            is_terminated: false,
-            is_raw: true,
-        }
-    }
-
     /// Waits for the next item, as `StreamExt::next` does. Cancel safe.
     pub async fn next(&mut self) -> Option<Result<Changes, Failure>> {
         poll_fn(|context| Pin::new(&mut *self).poll_next(context)).await
@@ -73,8 +51,7 @@ impl Watch {
         (self.progress)()
     }
 
-    /// Polls the source, even after an error that ends the stream.
-    #[doc(hidden)]
+    /// Polls for the next item. Unlike the stream, it tries again after any error.
     pub fn poll_change(&mut self, context: &mut Context<'_>) -> Poll<Result<Changes, Failure>> {
         let (source, changes) = ready!(self.pending.as_mut().poll(context));
         self.pending = next_change(source);
@@ -119,11 +96,16 @@ impl Store {
         Ok(Watch { is_raw: false, ..self.watch_raw(request).await? })
     }
 
-    /// As [`Store::watch_with`], for released interfaces: a deleted key has its last revision, version and
-    /// lease, as in `GET /api/watch`.
-    #[doc(hidden)]
+    /// As [`Store::watch_with`], but a deleted key has its last revision, version and lease, as in
+    /// `GET /api/watch`.
     pub async fn watch_raw(&self, request: WatchRequest) -> Result<Watch, Failure> {
         super::txn::check_keys(&request.keys)?;
-        self.backend.watch(request, self.options).await
+        let source = self.backend.watch(request, self.options).await?;
+        Ok(Watch {
+            progress: source.progress(),
+            pending: next_change(source),
+            is_terminated: false,
+            is_raw: true,
+        })
     }
 }

@@ -2,6 +2,8 @@
 
 pub mod encoding_check;
 pub mod floats;
+pub mod history;
+pub mod http;
 pub mod job_queue;
 pub mod lease_id;
 pub mod protocol;
@@ -11,7 +13,6 @@ pub mod value;
 
 use std::time::Duration;
 
-use hyper::Method;
 use raft_core::types::{LogIndex, NodeId, Term};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
@@ -31,6 +32,18 @@ pub struct WatchRequest {
     pub since: Option<LogIndex>,
     /// Whether to return what the keys held before each change.
     pub previous: bool,
+}
+
+/// Replaces the last properties of deleted keys with those that `Watch` documents.
+#[must_use]
+pub fn normalize_deletions(mut event: Changes) -> Changes {
+    for Changed { now, .. } in event.changes.iter_mut().filter(|change| change.deleted) {
+        now.revision = event.revision;
+        now.created = LogIndex::ZERO;
+        now.version = 0;
+        now.lease = None;
+    }
+    event
 }
 
 /// The result of setting a key.
@@ -89,19 +102,8 @@ pub enum Request<'a> {
     },
 }
 
-impl<'a> Request<'a> {
-    /// Returns the method, the path and the body.
-    #[doc(hidden)]
-    pub fn parts(self) -> (Method, &'a str, &'a str) {
-        match self {
-            Request::Post { path, json } => (Method::POST, path, json),
-            Request::Delete { path } => (Method::DELETE, path, ""),
-            Request::Get { path } => (Method::GET, path, ""),
-        }
-    }
-
+impl Request<'_> {
     /// Whether it changes nothing, so that it needs no session, and its outcome is never unknown.
-    #[doc(hidden)]
     #[must_use]
     pub fn only_reads(self) -> bool {
         match self {

@@ -4,9 +4,9 @@ use std::future::pending;
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
-use raft_node::REVOKE_TIMEOUT;
+use raft_common::leases::REVOKE_TIMEOUT;
+use raft_common::lock::check_name;
 use raft_node::blocking::{Failure, FailureCode, Lock, LockOptions, Value};
-use raft_node::lock::queue::check_name;
 use tokio::sync::oneshot;
 
 use super::{Output, Queue};

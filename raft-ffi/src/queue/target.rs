@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use raft_node::blocking::wait::Waiter;
+use raft_common::wait::Waiter;
 use raft_node::blocking::{Failure, Request, Value, check_request};
 use raft_node::client::Client;
 use raft_node::node::{Key, Node};

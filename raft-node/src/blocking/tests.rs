@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use raft_common::api::value::from_json;
+use raft_common::call::Requests;
 use raft_core::types::NodeId;
 
 use super::*;

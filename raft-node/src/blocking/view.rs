@@ -3,7 +3,8 @@
 use std::fmt;
 use std::sync::Arc;
 
-use super::wait::Waiter;
+use raft_common::wait::Waiter;
+
 use super::{Failure, Node};
 
 /// Calls a node that may be restarted. Like a client, it can be stopped without affecting the node.

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use raft_client::client::with_jitter;
+use raft_common::system::with_jitter;
 
 use crate::node::sleep;
 

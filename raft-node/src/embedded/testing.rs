@@ -33,12 +33,12 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 use std::{fmt, io};
 
+use raft_common::session::random_name;
 use raft_core::types::NodeId;
 use raft_platform::permissions::create_private_dir_all;
 use socket2::{Domain, Socket, Type};
 
 use super::replicated::Replicated;
-use crate::client::session::random_name;
 use crate::failure::{Failure, FailureCode};
 use crate::machine::{App, Machine};
 use crate::node::inbox::Input;

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use raft_common::backend::{ChangeSource, Progress, Response};
 use raft_fork::sync::Mutex;
 
 use super::{LocalClient, Options};
 use crate::failure::Failure;
 use crate::node::{Watcher, sleep};
-use crate::store::backend::{ChangeSource, Progress, Response};
 use crate::store::{Changes, WatchRequest};
 
 const RETRY_DELAY: Duration = Duration::from_millis(100);

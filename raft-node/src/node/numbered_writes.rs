@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use raft_client::client::session::{NoRandomNumbers, SequenceGuard, Sessions};
+use raft_common::session::{NoRandomNumbers, SequenceGuard, Sessions};
 
 use super::{AuthorizedNode, ClientId, RequestError, Sequence, SessionStep, WriteOptions, within};
 use crate::api::disconnect::check_client;

@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use raft_client::leases::{REVOKE_TIMEOUT, Revocations};
+use raft_common::leases::{REVOKE_TIMEOUT, Revocations};
 use raft_common::system::threads;
 use raft_core::consensus::Consensus;
 use tokio::runtime::Builder;

@@ -4,8 +4,9 @@ use std::thread;
 use std::time::Duration;
 
 use bytes::Bytes;
+use raft_common::call::Requests as _;
 use raft_node::FailureCode;
-use raft_node::blocking::{Call, Client, Lock, Node, Request, Requests as _, Value};
+use raft_node::blocking::{Call, Client, Lock, Node, Request, Value};
 use raft_node::client::{self, ClientConfig};
 use raft_node::lock::{self, LockOptions};
 use raft_node::store::{Range, prefix};

@@ -3,9 +3,9 @@
 use std::ffi::OsStr;
 use std::path::Path;
 
+use raft_common::lock::holder::process_name;
 use raft_node::FailureCode;
 use raft_node::client::Client;
-use raft_node::lock::holder::process_name;
 use raft_node::store::{self, Keys, Op, OperationResult, Request, Store};
 
 use super::args::{CoordinationCommand, OutputFormat, RequestOptions};
@@ -109,5 +109,5 @@ fn omitted_read(response: &str) -> Option<raft_node::Failure> {
     }
     let outline: ResultOutline = serde_json::from_str(response).ok()?;
     let is_omitted = outline.any(|result| result.more == Some(true) && result.items.is_empty());
-    is_omitted.then(|| raft_node::Failure::omitted_read(outline.any(|result| result.more.is_none())))
+    is_omitted.then(|| raft_common::failure::omitted_read(outline.any(|result| result.more.is_none())))
 }

@@ -5,7 +5,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use raft_node::client::Client;
+use raft_node::client::{Client, ClientError, Consistency};
+use raft_node::core::parts::SnapshotObjects;
+use raft_node::core::snapshot::{Piece, Reader};
 use serde_json::value::RawValue;
 use serde_json::{from_str, json};
 
@@ -27,8 +29,8 @@ pub(super) async fn run(
     nodes: [&str; 2],
     output: OutputFormat,
 ) -> Result<(), Failure> {
-    let (index, ours) = client.object_snapshot(name, nodes[0]).await?;
-    let (other_index, theirs) = client.object_snapshot(name, nodes[1]).await?;
+    let (index, ours) = object_snapshot(client, name, nodes[0]).await?;
+    let (other_index, theirs) = object_snapshot(client, name, nodes[1]).await?;
     let (Some(ours), Some(theirs), true) = (parts(&ours), parts(&theirs), index == other_index) else {
         return Err(Failure::general(format!(
             "the latest snapshots, of log indexes {index} and {other_index}, do not have {name} at the same \
@@ -51,6 +53,27 @@ pub(super) async fn run(
     }
     let escaped = |row: &Vec<String>| row.iter().map(|text| escape::cell(text)).collect::<Vec<String>>();
     print(align_columns(&std::iter::once(&columns).chain(&rows).map(escaped).collect::<Vec<_>>()).as_bytes())
+}
+
+/// Downloads a member's latest snapshot. Returns its log index, and the state of an in-memory Python
+/// object, which is empty if the snapshot lacks it.
+async fn object_snapshot(client: &Client, name: &str, node: &str) -> Result<(u64, Vec<u8>), ClientError> {
+    let mut backup = client.only_member(node).await?.with_consistency(Consistency::Stale).backup().await?;
+    let mut reader = Reader::new(node.to_owned());
+    let mut found = SnapshotObjects::default();
+    let mut state = Vec::new();
+    while let Some(part) = backup.next().await? {
+        reader.feed(part);
+        // The download has verified the checksums.
+        while let Ok(Some(piece)) = reader.next_piece() {
+            let (Piece::Machine(piece), count) = (piece, found.objects.len()) else { continue };
+            found.add_piece(&piece);
+            if found.objects.len() == count && found.objects.last().is_some_and(|it| it.name() == name) {
+                state.extend_from_slice(SnapshotObjects::content(&piece));
+            }
+        }
+    }
+    Ok((backup.finish()?.index.0, state))
 }
 
 /// Splits a snapshot, as `raft_py._objects.snapshots` writes it, into its elements.

@@ -48,7 +48,7 @@ pub(super) async fn safe_to_stop(
 ) -> Result<(), Failure> {
     let cluster = client.cluster_status().await;
     // The names may be meant for a cluster that has lost its leader.
-    cluster.check_single_id(|_| true)?;
+    cluster.check_single_id()?;
     client.check_single_cluster(&cluster).await?;
     if let Some(error) = first_error(&cluster) {
         return Err(error.clone().into());

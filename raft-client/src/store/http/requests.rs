@@ -3,11 +3,11 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use raft_common::api::requests::{order, selection};
+use raft_common::backend::PageRequest;
+use raft_common::failure::Failure;
 use raft_core::kv::ListingContent;
 
 use crate::client::encoded;
-use crate::failure::Failure;
-use crate::store::backend::PageRequest;
 
 /// The path and query of `GET /api/keys`.
 pub(super) fn page(PageRequest { listing, after, revision }: &PageRequest) -> Result<String, Failure> {

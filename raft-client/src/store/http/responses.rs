@@ -6,11 +6,11 @@ use std::fmt::Display;
 use bytes::Bytes;
 use raft_common::api::rows::Row;
 use raft_common::api::value;
+use raft_common::failure::{Failure, FailureCode};
 use raft_core::kv::{Operation, Page, Set, Transaction, TransactionResult};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
-use crate::failure::{Failure, FailureCode};
 use crate::store::{KeyValue, LeaseInfo, OperationResult, Revision, Value};
 
 fn malformed(error: impl Display) -> Failure {
@@ -134,13 +134,4 @@ pub(super) fn lease(body: &Bytes) -> Result<LeaseInfo, Failure> {
         remaining_ms: response.get("remaining_ms")?,
         keys: keys.into_iter().flatten().map(key).collect::<Result<_, _>>()?,
     })
-}
-
-impl Failure {
-    /// After `ConditionFailed`, returns the key that was to be written, unless it is not set.
-    #[must_use]
-    pub fn current_entry(&self) -> Option<KeyValue> {
-        let body = Bytes::from(self.current.clone()?);
-        parse::<Row<'_>>(&body).ok()?.decode(&body).ok()
-    }
 }

@@ -75,3 +75,15 @@ pub const LIVENESS_PATH: &str = "/livez";
 /// The path at which a client switches to HTTP/2 or to the multiplexed protocol. It is outside `/api/`, so
 /// that a proxy which passes only that prefix, or only health checks, does not pass it.
 pub const MULTIPLEX_PATH: &str = "/multiplex";
+
+/// Whether a request is about the cluster, and not about the store. Such reads have no consistency, and such
+/// writes have no number in a session. A test compares this with the table of routes.
+pub fn is_for_operators(target: &str) -> bool {
+    let name = target.split(['/', '?']).nth(2).unwrap_or_default();
+    let is_report = matches!(name, "status" | "why" | "quota" | "history");
+    is_report
+        || matches!(
+            name,
+            "members" | "transfer" | "snapshot" | "objects" | "repair" | "tokens" | "bump_revision"
+        )
+}

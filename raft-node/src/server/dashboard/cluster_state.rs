@@ -4,12 +4,13 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
+use raft_common::api::history::HistoryFollower;
 use raft_core::types::Level;
 use serde::Serialize;
 use utoipa::ToSchema;
 
 use super::ObjectListing;
-use crate::client::{Explanation, HistoryFollower, Observations, Status, Verdict};
+use crate::client::{Explanation, Observations, Status, Verdict};
 use crate::node;
 use crate::node::redaction::{redact_history, redact_problem};
 use crate::server::quota::Quota;

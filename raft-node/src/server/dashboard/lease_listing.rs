@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use raft_client::lock::holder::Holder;
+use raft_common::lock::holder::Holder;
 use raft_core::kv::{KeyValue, Keys, LeaseId, Listing, ListingContent, leases_named_by};
 use serde::Serialize;
 use utoipa::ToSchema;

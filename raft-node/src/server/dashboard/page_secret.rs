@@ -4,11 +4,11 @@
 use std::io;
 
 use hyper::http::request::Parts;
+use raft_common::session::random_name;
 use subtle::ConstantTimeEq as _;
 
 use crate::api::error::StartError;
 use crate::client::Token;
-use crate::client::session::random_name;
 use crate::node::access::Credentials;
 
 /// A page reads it from its URL's fragment, and sends it as its token.

@@ -6,6 +6,7 @@ use std::time::Duration;
 use hyper::header::{CONTENT_TYPE, ETAG, HeaderMap, HeaderName, HeaderValue, IF_MATCH, IF_NONE_MATCH};
 use hyper::http::request::Parts;
 use hyper::{Method, StatusCode};
+use raft_common::api::http::{ApiResponse, ProxyRequest};
 use raft_common::api::protocol::{
     IDEMPOTENCY_ANSWERED_BELOW, IDEMPOTENCY_KEY, IDEMPOTENCY_SEQUENCE, RAFT_REVISION,
 };
@@ -16,7 +17,7 @@ use super::route::{Route, RouteFlag, RouteHandler};
 use super::router::{self, RouteMatch};
 use crate::api::error::StartError;
 use crate::api::error_class::COMMAND_DIFFERS;
-use crate::client::{ApiResponse, Client, ClientError, ProxyRequest};
+use crate::client::{Client, ClientError};
 use crate::server::dashboard::{
     Dashboard, DashboardError, DashboardResource, MemberSource, PageSecret, StandaloneDashboard,
 };
@@ -202,8 +203,8 @@ fn write_name(headers: &HeaderMap) -> Result<HeaderValue, Problem> {
     if let Some(key) = headers.get(IDEMPOTENCY_KEY) {
         return Ok(key.clone());
     }
-    let name = crate::client::session::random_name()
-        .map_err(|error| Problem::new(Code::Failed, error.to_string()))?;
+    let name =
+        raft_common::session::random_name().map_err(|error| Problem::new(Code::Failed, error.to_string()))?;
     HeaderValue::from_str(&name).map_err(|error| Problem::new(Code::Failed, error.to_string()))
 }
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hyper::Method;
+use raft_common::api::http::parts_of;
 
 use super::json_request::{JsonRequest, JsonResult};
 use super::route::{Route, RouteFlag, RouteHandler};
@@ -28,7 +29,7 @@ impl<'a> InProcessRequest<'a> {
     /// # Errors
     /// `Invalid` for a bad query, and for an endpoint that does not exist or needs HTTP.
     pub(crate) fn new(request: Request<'a>) -> Result<InProcessRequest<'a>, RequestError> {
-        let (method, target, json) = request.parts();
+        let (method, target, json) = parts_of(request);
         let (path, query) = target.split_once('?').unwrap_or((target, ""));
         let is_local = |route: &Route| {
             matches!(route.run, RouteHandler::Json(_)) || OperationSpec::at(route.path).is_some()

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use raft_client::leases::MAX_BATCH;
 use raft_common::api::protocol::MAX_LEASES_PER_PAGE;
 use raft_common::api::value::{BytesAs, to_json};
+use raft_common::leases::MAX_BATCH;
 use raft_core::kv::{LeaseId, LeaseInfo, Refusal};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;

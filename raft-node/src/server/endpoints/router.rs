@@ -94,8 +94,9 @@ pub(crate) fn pages(method: &Method, path: &str) -> Option<CorsAccess> {
 
 #[cfg(test)]
 mod tests {
+    use raft_common::api::protocol::is_for_operators;
+
     use super::*;
-    use crate::client::is_for_operators;
     use crate::server::endpoints::route::{RouteFlag, RouteHandler};
     use crate::server::http::query::Param;
 

@@ -3,13 +3,13 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
+use raft_common::session::Sessions;
 use raft_core::access;
 use raft_etcd::messages::LeaseKeepAliveResponse;
 use raft_etcd::{Error, MemberIdentity};
 use raft_fork::sync::Mutex;
 use tokio::sync::oneshot;
 
-use crate::client::session::Sessions;
 use crate::node::Node;
 use crate::server::http::cors::OriginPolicy;
 use crate::server::http::route_metrics::RouteMetrics;

@@ -3,7 +3,6 @@
 use std::iter::Enumerate;
 use std::slice::Iter;
 
-use raft_client::Failure;
 use raft_core::kv::{KeyValue, Keys, OperationResult, Page, TransactionResult};
 use raft_core::types::LogIndex;
 use serde::Serialize;
@@ -95,7 +94,7 @@ impl Document {
             match result {
                 // Without `items` and `count`, no client can take it for a missing key.
                 OperationResult::Got(Page { more: true, .. }) if is_full => {
-                    self.field("error", Failure::omitted_read(true).message);
+                    self.field("error", raft_common::failure::omitted_read(true).message);
                     self.field("more", true);
                 }
                 result => self.result(result, revision),

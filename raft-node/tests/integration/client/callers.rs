@@ -50,7 +50,13 @@ async fn call(store: Store, kind: usize, key: String) -> Result<(), Failure> {
         }
         7 => store.lease(LONG_TTL).await?.release().await,
         8 => store.lock(&key, options).await?.release().await,
-        9 => store.campaign(&key, "a", options).await?.proclaim(raft_node::lock::NO_VALUE).await,
+        9 => {
+            store
+                .campaign(&key, "a", options)
+                .await?
+                .proclaim(raft_node::store::Value::Json("null".into()))
+                .await
+        }
         10 => {
             let lock = store.lock("held/0", options.timeout(Duration::from_millis(20))).await;
             assert!(lock.is_err(), "the lock has two holders");

@@ -1,7 +1,7 @@
 //! Writes the records that differ from the store, and keeps the leases that they name.
 
 use raft_common::export_format::Record;
-use raft_node::lock::queue::lock_name;
+use raft_node::kv::lock_name;
 use raft_node::store::{Compare, Comparison, LeaseId, Op, Store, Txn};
 use raft_node::{Failure, FailureCode};
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use hyper::http::request::Parts;
+use raft_common::api::http::ApiResponse;
 use raft_common::api::protocol::frames::{self, CallHead, Frame};
 use raft_common::network::tls::Stream;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -12,7 +13,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 
-use crate::client::{ApiResponse, MultiplexedConnection, TransportError};
+use crate::client::{MultiplexedConnection, TransportError};
 use crate::server::http::body::RequestBody;
 use crate::server::http::connections::Connections;
 use crate::server::http::handler::Handler;

@@ -11,8 +11,6 @@ use std::thread::{self, JoinHandle, Thread};
 use std::time::{Duration, Instant};
 
 use futures_util::FutureExt;
-use raft_common::system::in_flight::InFlightGuard;
-use raft_common::system::threads;
 use raft_fork::sync::Mutex;
 use raft_fork::{ForkGuard, Process};
 use tokio::runtime::{Builder, Handle, Runtime, RuntimeFlavor};
@@ -20,7 +18,10 @@ use tokio::sync::{Notify, Semaphore, oneshot};
 use tokio::task::coop::{poll_proceed, unconstrained};
 use tokio::task::{block_in_place, yield_now};
 
-use super::{Call, Failure, FailureCode};
+use crate::call::Call;
+use crate::failure::{Failure, FailureCode};
+use crate::system::in_flight::InFlightGuard;
+use crate::system::threads;
 
 /// How often to check whether the caller has cancelled the call.
 const INTERRUPT_CHECK_INTERVAL: Duration = Duration::from_millis(50);
@@ -370,6 +371,7 @@ pub struct ProcessLocal<T> {
 }
 
 impl<T> ProcessLocal<T> {
+    /// Wraps a value that belongs to this process.
     pub fn new(value: T) -> ProcessLocal<T> {
         ProcessLocal { value: Some(value), process: Process::here() }
     }

@@ -1,12 +1,13 @@
 //! Tracks the leases of a client or node until they are revoked.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures_util::{StreamExt as _, stream};
 use raft_core::kv::LeaseId;
+use raft_core::types::LogIndex;
 use raft_fork::sync::Mutex;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -25,10 +26,11 @@ const MAX_CONCURRENT_WAITER_READS: usize = 32;
 #[derive(Debug)]
 pub struct LeaseRegistry {
     state: Mutex<State>,
-    pub(crate) renewals: RenewalBatcher,
+    /// Combines the renewals that are due together.
+    pub renewals: RenewalBatcher,
     /// Limits the concurrent reads of lock waiters, each of which may take a connection. Only background
     /// tasks hold its permits.
-    pub(crate) waiter_reads: Semaphore,
+    pub waiter_reads: Semaphore,
 }
 
 impl Default for LeaseRegistry {
@@ -47,33 +49,55 @@ struct State {
 /// A lease that may exist in the cluster.
 #[derive(Debug)]
 pub struct Registration {
+    /// Its local state.
     pub state: LeaseState,
     /// The number of attempts to revoke it.
     attempts: AtomicU64,
     is_revoked: AtomicBool,
+    /// The key of the lock that it holds, and the revision that created it.
+    lock_key: OnceLock<(String, LogIndex)>,
 }
 
 impl Registration {
-    pub(crate) fn id(&self) -> LeaseId {
+    /// Returns the ID by which the cluster knows the lease.
+    pub fn id(&self) -> LeaseId {
         LeaseId(self.state.id())
     }
 
-    pub(crate) fn is_revoked(&self) -> bool {
+    /// Whether the lease needs no further revocation.
+    pub fn is_revoked(&self) -> bool {
         self.is_revoked.load(Ordering::SeqCst)
     }
 
-    pub(crate) fn set_revoked(&self) {
+    /// Records that the lease needs no further revocation.
+    pub fn set_revoked(&self) {
         self.is_revoked.store(true, Ordering::SeqCst);
     }
 
+    /// Stops the renewal of an adopted lease that has ended with its key, and so needs no revocation.
+    pub fn forget(&self) {
+        self.set_revoked();
+        self.state.end();
+    }
+
+    /// Makes a release delete this key even if it was detached from the lease. Only the first call counts.
+    pub fn set_lock_key(&self, key: &str, created: LogIndex) {
+        let _ = self.lock_key.set((key.to_owned(), created));
+    }
+
+    /// Returns the key of the lock that the lease holds, and the revision that created it.
+    pub fn lock_key(&self) -> Option<&(String, LogIndex)> {
+        self.lock_key.get()
+    }
+
     /// Whether another attempt of this process can be the reason that the lease was not found.
-    pub(crate) fn has_several_attempts(&self) -> bool {
+    pub fn has_several_attempts(&self) -> bool {
         self.attempts.load(Ordering::SeqCst) > 1
     }
 
     /// Runs `request` unless the lease is already revoked. Returns the number of deleted keys, or `None` if
     /// the lease no longer existed.
-    pub(crate) async fn revoke(
+    pub async fn revoke(
         &self,
         request: impl Future<Output = Result<u64, Failure>>,
     ) -> Result<Option<u64>, Failure> {
@@ -91,26 +115,34 @@ impl Registration {
 }
 
 impl LeaseRegistry {
-    pub(crate) fn register(&self, lease: LeaseState) -> Result<Arc<Registration>, Failure> {
+    /// Tracks a lease. Fails with `ShuttingDown` once the registry is closed.
+    pub fn register(&self, lease: LeaseState) -> Result<Arc<Registration>, Failure> {
         let mut state = self.state.lock();
         if state.is_closed {
             return Err(Failure::new(FailureCode::ShuttingDown, "the node was stopped"));
         }
-        let lease = Arc::new(Registration { state: lease, attempts: 0.into(), is_revoked: false.into() });
+        let lease = Arc::new(Registration {
+            state: lease,
+            attempts: 0.into(),
+            is_revoked: false.into(),
+            lock_key: OnceLock::new(),
+        });
         state.leases.insert(lease.id(), Arc::clone(&lease));
         Ok(lease)
     }
 
-    pub(crate) fn remove(&self, lease: LeaseId) {
+    /// Stops tracking a lease.
+    pub fn remove(&self, lease: LeaseId) {
         self.state.lock().leases.remove(&lease);
     }
 
-    pub(crate) fn is_closed(&self) -> bool {
+    /// Whether it refuses new leases.
+    pub fn is_closed(&self) -> bool {
         self.state.lock().is_closed
     }
 
     /// Ends all leases locally. Only then may they be revoked, or a lock could have two holders.
-    pub(crate) fn end_all(&self) -> Revocations {
+    pub fn end_all(&self) -> Revocations {
         let mut leases: Vec<_> = self.state.lock().leases.values().cloned().collect();
         leases.iter().for_each(|lease| lease.state.close());
         leases.retain(|lease| !lease.is_revoked());
@@ -118,7 +150,7 @@ impl LeaseRegistry {
     }
 
     /// As [`LeaseRegistry::close`], but a later call does not return these leases again.
-    pub(crate) fn drain(&self) -> Revocations {
+    pub fn drain(&self) -> Revocations {
         let revocations = self.close();
         self.state.lock().leases.clear();
         revocations
@@ -137,6 +169,7 @@ impl LeaseRegistry {
 pub struct Revocations(Vec<Arc<Registration>>);
 
 impl Revocations {
+    /// Whether there is nothing to revoke.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

@@ -24,7 +24,7 @@ const KEY_CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 const INTERVAL_UNIT: Duration = Duration::from_nanos(2_500_000_000 >> 14);
 
 /// Renews and revokes leases in the cluster.
-pub trait LeaseBackend: Send + Sync + 'static {
+pub trait LeaseBackend: Send + Sync {
     /// Renews a lease. Waits for the cluster for `limit` at most. Fails with `LeaseNotFound` if no later
     /// attempt can succeed.
     fn keep(&self, lease: u64, limit: Duration) -> impl Future<Output = Result<(), Failure>> + Send;
@@ -147,12 +147,12 @@ impl LeaseState {
     }
 
     /// As [`LeaseState::left`], but ends nothing. The program must not act on the result.
-    pub(crate) fn peek(&self) -> Duration {
+    pub fn peek(&self) -> Duration {
         if self.process.is_here() { self.state.lock().peek() } else { Duration::ZERO }
     }
 
     /// Reports a loss of the lease from now on. Returns false if it may be over already.
-    pub(crate) fn begin_use(&self) -> bool {
+    pub fn begin_use(&self) -> bool {
         self.raise_usage(Usage::InUse)
     }
 
@@ -175,7 +175,6 @@ impl LeaseState {
 
     /// As [`LeaseState::rely`], but a waiter also gets false while too little time is left for a renewal. A
     /// lock that was acquired then would be lost at once.
-    #[doc(hidden)]
     pub fn rely_if_renewable(&self) -> bool {
         (self.is_in_use() || self.left() >= self.ttl / 4) && self.rely()
     }
@@ -218,7 +217,7 @@ impl LeaseState {
     }
 
     /// Records that the node or client of the lease was closed.
-    pub(crate) fn close(&self) {
+    pub fn close(&self) {
         self.end_as(EndReason::Closed);
     }
 
@@ -283,7 +282,7 @@ impl LeaseState {
     }
 
     /// `request` must not have been sent yet.
-    pub(crate) async fn renew_once<T>(
+    pub async fn renew_once<T>(
         &self,
         request: impl Future<Output = Result<T, Failure>>,
     ) -> Result<(), Failure> {
@@ -312,7 +311,7 @@ fn until_next_tick(now: Duration, interval: Duration) -> Duration {
 }
 
 /// Calls a function when it is dropped.
-pub(crate) struct CallOnDrop<F: FnOnce()>(pub(crate) Option<F>);
+pub struct CallOnDrop<F: FnOnce()>(pub Option<F>);
 
 impl<F: FnOnce()> Drop for CallOnDrop<F> {
     fn drop(&mut self) {
@@ -324,7 +323,7 @@ impl<F: FnOnce()> Drop for CallOnDrop<F> {
 
 #[cfg(test)]
 mod tests {
-    use raft_common::system::test_clock::TIMEOUT;
+    use crate::system::test_clock::TIMEOUT;
     use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 
     use super::*;

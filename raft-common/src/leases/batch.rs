@@ -18,7 +18,7 @@ const MAX_DELAY: Duration = Duration::from_millis(10);
 
 /// Holds the batch that renewals can still join.
 #[derive(Debug, Default)]
-pub(crate) struct RenewalBatcher(Mutex<Arc<Batch>>);
+pub struct RenewalBatcher(Mutex<Arc<Batch>>);
 
 #[derive(Debug, Default)]
 struct Batch {
@@ -30,7 +30,7 @@ struct Batch {
 impl RenewalBatcher {
     /// Returns whether the lease was renewed. One caller's `send` renews the whole batch, and returns the
     /// renewed leases. If that caller is cancelled, another one takes over.
-    pub(crate) async fn renew<F>(
+    pub async fn renew<F>(
         &self,
         lease: LeaseId,
         timeout: Duration,

@@ -1,11 +1,13 @@
 //! The errors that programs get from nodes and clients, and that other languages translate. Each has a code
 //! for programs and a message for people, and says whether a write may have happened.
 
-use raft_core::kv::{Refusal, Store};
+use bytes::Bytes;
+use raft_core::kv::{KeyValue, Refusal, Store};
 use raft_core::types::InvalidNodeId;
 
-use raft_common::api::requests::InvalidRequest;
-use raft_common::api::value::InvalidJson;
+use crate::api::requests::InvalidRequest;
+use crate::api::rows::Row;
+use crate::api::value::InvalidJson;
 
 /// Why a call on a node or a client failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -115,15 +117,15 @@ impl FailureCode {
         matches!(self, FailureCode::OutcomeUnknown | FailureCode::Interrupted)
     }
 
-    /// Whether the cluster is unavailable for now.
-    #[doc(hidden)]
+    /// Whether the cluster is unavailable for now, as [`Failure::is_retryable`] asks.
+    #[must_use]
     pub fn is_outage(self) -> bool {
         use FailureCode::{DiskFull, NoLeader, OutcomeUnknown, Overloaded, Timeout, Unreachable};
         matches!(self, DiskFull | NoLeader | OutcomeUnknown | Overloaded | Timeout | Unreachable)
     }
 
     /// Whether the request is not at fault, so that it may succeed later or on another node.
-    #[doc(hidden)]
+    #[must_use]
     pub fn is_transient(self) -> bool {
         use FailureCode::{Failed, Protocol, ShuttingDown, System};
         self.is_outage() || matches!(self, Failed | Protocol | ShuttingDown | System)
@@ -157,24 +159,17 @@ impl Failure {
         Failure::new(FailureCode::Forked, why)
     }
 
-    /// Creates the failure for a transaction whose result lacks a read, because the earlier ones have reached
-    /// the limit. After writes, `TooLarge` would claim that the call had no effect.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn omitted_read(has_written: bool) -> Failure {
-        if !has_written {
-            let refusal = Refusal::AnswerTooLong { most: Store::PAGE_BYTES as u64 };
-            return Failure::new(FailureCode::TooLarge, refusal.to_string());
-        }
-        let message = "the transaction was applied, but what it read is over 8 MiB: do not retry it, and \
-                       read fewer keys in one transaction";
-        Failure::new(FailureCode::OutcomeUnknown, message)
-    }
-
     /// Whether a write with this failure may have happened, or may still happen.
     #[must_use]
     pub fn maybe_happened(&self) -> bool {
         self.code.maybe_happened()
+    }
+
+    /// After `ConditionFailed`, returns the key that was to be written, unless it is not set.
+    #[must_use]
+    pub fn current_entry(&self) -> Option<KeyValue> {
+        let body = Bytes::from(self.current.clone()?);
+        serde_json::from_slice::<Row<'_>>(&body).ok()?.decode(&body).ok()
     }
 
     /// Whether the same call may succeed later, because the cluster is only unavailable or overloaded. Pause
@@ -185,6 +180,19 @@ impl Failure {
     pub fn is_retryable(&self) -> bool {
         self.code.is_outage()
     }
+}
+
+/// Creates the failure for a transaction whose result lacks a read, because the earlier ones have reached
+/// the limit. After writes, `TooLarge` would claim that the call had no effect.
+#[must_use]
+pub fn omitted_read(has_written: bool) -> Failure {
+    if !has_written {
+        let refusal = Refusal::AnswerTooLong { most: Store::PAGE_BYTES as u64 };
+        return Failure::new(FailureCode::TooLarge, refusal.to_string());
+    }
+    let message = "the transaction was applied, but what it read is over 8 MiB: do not retry it, and \
+                   read fewer keys in one transaction";
+    Failure::new(FailureCode::OutcomeUnknown, message)
 }
 
 impl From<InvalidJson> for Failure {

@@ -6,55 +6,69 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use raft_core::kv::{Listing, Page, Transaction, TransactionResult};
+use raft_core::kv::{LeaseId, LeaseInfo, Listing, Page, Transaction, TransactionResult};
+use raft_core::types::LogIndex as Revision;
 
-pub use super::options::Options;
-use super::{Changes, Deleted, Item, LeaseId, LeaseInfo, Revision, Value, Watch, WatchRequest, Written};
-pub use raft_common::api::MAX_TIMEOUT;
-use raft_common::api::Request;
-use raft_common::system::background::Spawner;
-
+use crate::api::{Changes, Deleted, Item, Request, Value, WatchRequest, Written};
+use crate::call::Options;
 use crate::failure::Failure;
 use crate::leases::LeaseRegistry;
+use crate::system::background::Spawner;
 
+/// The future of a request.
 pub type Response<'a, T> = BoxFuture<'a, Result<T, Failure>>;
 
 /// Executes the requests of a `Store`, which has validated them. Each write is applied once.
 pub trait Backend: Debug + Send + Sync + 'static {
+    /// Reads a key.
     fn get<'a>(&'a self, key: &'a str, options: Options) -> Response<'a, Option<Item>>;
 
+    /// Sets a key.
     fn set<'a>(&'a self, key: &'a str, value: Value, options: Options) -> Response<'a, Written>;
 
+    /// Deletes a key.
     fn delete<'a>(&'a self, key: &'a str, options: Options) -> Response<'a, Deleted>;
 
+    /// Executes a transaction.
     fn transact(&self, txn: Transaction, options: Options) -> Response<'_, (TransactionResult, Revision)>;
 
+    /// Reads one page of a range.
     fn page(&self, request: PageRequest, options: Options) -> Response<'_, (Page, Revision)>;
 
+    /// Creates a lease. Without an ID, the cluster chooses one.
     fn grant_lease(&self, lease: Option<LeaseId>, ttl_ms: u64, options: Options) -> Response<'_, LeaseId>;
 
+    /// Renews a lease, and returns its TTL.
     fn renew_lease(&self, lease: LeaseId, options: Options) -> Response<'_, Duration>;
 
     /// Returns the leases that were renewed.
     fn renew_leases(&self, leases: Vec<LeaseId>, options: Options) -> Response<'_, Vec<LeaseId>>;
 
+    /// Ends a lease, and returns the number of its keys.
     fn revoke_lease(&self, lease: LeaseId, options: Options) -> Response<'_, u64>;
 
+    /// Describes a lease, unless it has ended.
     fn lease_info(&self, lease: LeaseId, options: Options) -> Response<'_, Option<LeaseInfo>>;
 
     /// Returns up to `MAX_LEASES_PER_PAGE` leases, without their keys.
     fn lease_page(&self, after: LeaseId, options: Options) -> Response<'_, Vec<LeaseInfo>>;
 
-    fn watch(&self, request: WatchRequest, options: Options) -> Response<'_, Watch>;
+    /// Begins a watch.
+    fn watch(&self, request: WatchRequest, options: Options) -> Response<'_, Box<dyn ChangeSource>>;
 
+    /// Proposes a command to an object. `None` is the default object.
     fn propose<'a>(&'a self, on: Option<&'a str>, command: Bytes, options: Options) -> Response<'a, Bytes>;
 
+    /// Queries an object. `None` is the default object.
     fn query<'a>(&'a self, on: Option<&'a str>, query: Bytes, options: Options) -> Response<'a, Bytes>;
 
+    /// Executes a request of the HTTP API.
     fn request<'a>(&'a self, request: Request<'a>, options: Options) -> Response<'a, String>;
 
+    /// Returns the document of `GET /api/status`.
     fn status(&self, options: Options) -> Response<'_, String>;
 
+    /// Returns the document of `GET /api/why`.
     fn explain(&self, options: Options) -> Response<'_, String>;
 
     /// Returns the document of `GET /api/members`, if that needs no request.
@@ -62,11 +76,13 @@ pub trait Backend: Debug + Send + Sync + 'static {
         None
     }
 
+    /// Returns the time limit of a request whose options have none.
     fn default_timeout(&self) -> Duration;
 
     /// Whether no request can succeed any more.
     fn is_stopped(&self) -> bool;
 
+    /// Returns the leases that this client or node renews.
     fn lease_registry(&self) -> &LeaseRegistry;
 
     /// Returns the runtime for locks and leases.
@@ -76,9 +92,11 @@ pub trait Backend: Debug + Send + Sync + 'static {
 /// Requests one page of a range.
 #[derive(Clone, Debug)]
 pub struct PageRequest {
+    /// The keys, their order and the limit.
     pub listing: Listing,
     /// Separate from the listing, because HTTP takes a binary key here, but not as a bound.
     pub after: Option<Bytes>,
+    /// The revision to read at; `None` for the latest.
     pub revision: Option<Revision>,
 }
 
@@ -93,7 +111,7 @@ impl PageRequest {
 /// Returns the revision that a watcher has reached.
 pub type Progress = Arc<dyn Fn() -> Revision + Send + Sync>;
 
-/// The watcher behind a [`Watch`].
+/// The watcher behind a `Watch`.
 pub trait ChangeSource: Send + 'static {
     /// The function works during `changes`, too.
     fn progress(&self) -> Progress;

@@ -4,5 +4,5 @@ mod batch;
 pub mod keep_alive;
 mod registry;
 
-pub use batch::MAX_BATCH;
+pub use batch::{MAX_BATCH, RenewalBatcher};
 pub use registry::{LeaseRegistry, REVOKE_TIMEOUT, Registration, Revocations};

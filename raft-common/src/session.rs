@@ -12,16 +12,23 @@ use raft_fork::sync::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 
-use raft_common::system::background::Spawner;
-use raft_common::system::single_flight::SingleFlight;
+use crate::failure::{Failure, FailureCode};
+use crate::system::background::Spawner;
+use crate::system::single_flight::SingleFlight;
 
 /// Enough time to open a session, unless the cluster has no leader.
-pub(super) const OPEN_SESSION_TIMEOUT: Duration = Duration::from_secs(2);
+pub const OPEN_SESSION_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The operating system has no random numbers, which the session's name needs.
 #[derive(Debug, thiserror::Error)]
 #[error("the operating system gives no random numbers: {0}")]
 pub struct NoRandomNumbers(getrandom::Error);
+
+impl From<NoRandomNumbers> for Failure {
+    fn from(error: NoRandomNumbers) -> Failure {
+        Failure::new(FailureCode::System, error.to_string())
+    }
+}
 
 /// The sessions of a client. The first write opens one. Another one follows if the cluster has forgotten it,
 /// or if more writes are in flight than the cluster remembers in one session.
@@ -100,7 +107,7 @@ impl Sessions {
     }
 
     /// Whether a session is open.
-    pub(crate) fn has_one(&self) -> bool {
+    pub fn has_one(&self) -> bool {
         !self.open.lock().is_empty()
     }
 
@@ -171,10 +178,11 @@ impl Drop for SequenceGuard {
 }
 
 /// Unlike the keys of a `RandomState`, these numbers differ between forked children.
-pub(crate) fn random_number() -> Result<u64, NoRandomNumbers> {
+pub fn random_number() -> Result<u64, NoRandomNumbers> {
     getrandom::u64().map_err(NoRandomNumbers)
 }
 
+/// Returns 32 random hexadecimal digits.
 pub fn random_name() -> Result<String, NoRandomNumbers> {
     let mut bytes = [0_u8; 16];
     getrandom::fill(&mut bytes).map_err(NoRandomNumbers)?;
@@ -186,10 +194,9 @@ mod tests {
     use std::future::ready;
 
     use super::*;
-    use crate::client::ClientError;
 
     async fn begin(session: &Sessions) -> SequenceGuard {
-        session.begin(&Spawner::default(), |_| ready(Ok::<(), ClientError>(()))).await.unwrap()
+        session.begin(&Spawner::default(), |_| ready(Ok::<(), Failure>(()))).await.unwrap()
     }
 
     #[tokio::test]
@@ -214,7 +221,7 @@ mod tests {
         let background = Spawner::default();
         let open = |name| {
             opened.lock().push(name);
-            ready(Ok::<(), ClientError>(()))
+            ready(Ok::<(), Failure>(()))
         };
         let write = async || session.begin(&background, open).await.unwrap();
         let (one, two) = tokio::join!(write(), write());
@@ -252,7 +259,7 @@ mod tests {
     #[tokio::test]
     async fn a_session_that_could_not_be_opened_is_tried_again() {
         let session = Sessions::default();
-        let no_leader = || ClientError::NoLeader { detail: "x".into() };
+        let no_leader = || Failure::new(FailureCode::NoLeader, "x");
         let refused = session.begin(&Spawner::default(), |_| ready(Err(no_leader()))).await;
         assert_eq!(refused.map(|_| ()), Err(no_leader()));
         assert_eq!(begin(&session).await.number(), 1);

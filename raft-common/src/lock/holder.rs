@@ -3,7 +3,7 @@
 use raft_platform::process::host_name;
 use serde::{Deserialize, Serialize};
 
-use crate::store::Value;
+use crate::api::Value;
 
 /// No host name needs a longer value.
 const MAX_VALUE_BYTES: usize = 1024;
