@@ -49,37 +49,37 @@ impl Hosts {
 #[tokio::test]
 async fn a_read_that_takes_one_round_trip_is_not_hedged() {
     let hosts = Hosts::start(|| after_round_trips(1), 5000).await;
-    hosts.client.get_key("k").await.unwrap();
+    hosts.client.store().get("k").await.unwrap();
     assert_eq!(hosts.reads(), [1, 0, 0]);
 }
 
 #[tokio::test]
 async fn a_late_read_is_hedged_at_the_leader() {
     let hosts = Hosts::start(|| Reaction::Hang, 5000).await;
-    hosts.client.get_key("k").await.unwrap();
+    hosts.client.store().get("k").await.unwrap();
     assert_eq!(hosts.reads(), [1, 0, 1]);
 }
 
 #[tokio::test]
 async fn a_follower_is_bypassed_after_a_timeout() {
     let hosts = Hosts::start(|| Reaction::Hang, 600).await;
-    hosts.client.get_key("k").await.unwrap_err();
-    hosts.client.get_key("k").await.unwrap();
+    hosts.client.store().get("k").await.unwrap_err();
+    hosts.client.store().get("k").await.unwrap();
     assert_eq!(hosts.reads()[0], 1);
 }
 
 #[tokio::test]
 async fn a_follower_is_bypassed_after_a_cancelled_read() {
     let hosts = Hosts::start(|| Reaction::Hang, 5000).await;
-    tokio::time::timeout(Duration::from_millis(100), hosts.client.get_key("k")).await.unwrap_err();
-    hosts.client.get_key("k").await.unwrap();
+    tokio::time::timeout(Duration::from_millis(100), hosts.client.store().get("k")).await.unwrap_err();
+    hosts.client.store().get("k").await.unwrap();
     assert_eq!(hosts.reads()[0], 1);
 }
 
 #[tokio::test]
 async fn a_follower_is_bypassed_if_it_is_slower_than_the_leader() {
     let hosts = Hosts::start(|| after_round_trips(3), 5000).await;
-    hosts.client.get_key("k").await.unwrap();
+    hosts.client.store().get("k").await.unwrap();
     let local = hosts.client.shared.endpoints.local.get().unwrap();
     assert!(!local.serves(&ApiRequest::report("/api/raw/k")));
 }

@@ -22,8 +22,8 @@ fn healthy(_: usize, request: &ReceivedRequest) -> Reaction {
 async fn assert_calls_are_fast(endpoints: &[&str]) {
     let client = || client(endpoints, 60_000);
     let began = Instant::now();
-    client().set_key("k", json("1")).await.unwrap();
-    client().get_key("k").await.unwrap();
+    client().store().set("k", json("1")).await.unwrap();
+    client().store().get("k").await.unwrap();
     client().transfer(None).await.unwrap();
     client().download(&ApiRequest::report("/api/backup"), "/health").await.unwrap();
     client()
@@ -69,7 +69,7 @@ async fn behind_a_tcp_load_balancer_the_client_reconnects_after_no_leader() {
             backend = Arc::new(healthy);
         }
     });
-    assert!(client(&[&address], 20_000).get_key("k").await.unwrap().is_some());
+    assert!(client(&[&address], 20_000).store().get("k").await.unwrap().is_some());
 }
 
 #[tokio::test]
@@ -82,7 +82,7 @@ async fn a_short_election_causes_no_hedged_request() {
     })
     .await;
     let other = MockServer::start(healthy).await;
-    client(&[&electing.address, &other.address], 5000).set_key("k", json("1")).await.unwrap();
+    client(&[&electing.address, &other.address], 5000).store().set("k", json("1")).await.unwrap();
     assert!(electing.seen().iter().any(is_health_check));
     assert!(other.seen().is_empty());
 }

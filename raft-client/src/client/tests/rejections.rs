@@ -22,7 +22,6 @@ async fn a_full_store_is_recognized_by_its_reason_and_not_by_its_message() {
 async fn repeated_rejections_keep_their_code_unless_the_write_may_have_happened() {
     use crate::FailureCode::{DiskFull, OutcomeUnknown, Overloaded};
     count_only_idle_time();
-    let code = |error| crate::Failure::from(error).code;
     for (status, problem, expected) in
         [(429, problem!("overloaded", "x"), Overloaded), (503, problem!("disk_full", "x"), DiskFull)]
     {
@@ -32,7 +31,7 @@ async fn repeated_rejections_keep_their_code_unless_the_write_may_have_happened(
         })
         .await;
         let client = client(&[&server.address], 300);
-        assert_eq!(code(client.delete_key("k").await.unwrap_err()), OutcomeUnknown);
-        assert_eq!(code(client.get_key("k").await.unwrap_err()), expected);
+        assert_eq!(client.store().delete("k").await.unwrap_err().code, OutcomeUnknown);
+        assert_eq!(client.store().get("k").await.unwrap_err().code, expected);
     }
 }

@@ -38,7 +38,7 @@ async fn succeeds_in_the_end(mut write: impl AsyncFnMut() -> bool) {
 async fn writes_with_short_timeouts_eventually_get_a_session() {
     count_only_idle_time();
     let client = client(&[&opens_slowly().await], 100);
-    succeeds_in_the_end(async || client.set_key("k", json("1")).await.is_ok()).await;
+    succeeds_in_the_end(async || client.store().set("k", json("1")).await.is_ok()).await;
 }
 
 #[tokio::test]
@@ -46,7 +46,8 @@ async fn writes_that_are_cancelled_early_eventually_get_a_session() {
     count_only_idle_time();
     let client = client(&[&opens_slowly().await], 5000);
     let write = async || {
-        let cancelled = tokio::time::timeout(Duration::from_millis(100), client.set_key("k", json("1")));
+        let store = client.store();
+        let cancelled = tokio::time::timeout(Duration::from_millis(100), store.set("k", json("1")));
         cancelled.await.is_ok_and(|written| written.is_ok())
     };
     succeeds_in_the_end(write).await;
@@ -58,11 +59,11 @@ async fn every_write_that_waits_for_a_session_reports_why_there_is_none() {
     let address = unused_address();
     let client = client(&[&address], 1000);
     let write =
-        async |millis| client.with_timeout(Duration::from_millis(millis)).set_key("k", json("1")).await;
+        async |millis| client.with_timeout(Duration::from_millis(millis)).store().set("k", json("1")).await;
     let results = tokio::join!(biased; write(600), write(200), write(600), write(601), write(900));
     for result in <[_; 5]>::from(results) {
-        let Err(ClientError::Unreachable { failures }) = &result else { panic!("{result:?}") };
-        assert_eq!(failures[0].endpoint, address);
+        let error = result.unwrap_err();
+        assert_eq!((error.code, &error.endpoints[0].endpoint), (FailureCode::Unreachable, &address));
     }
 }
 
@@ -72,7 +73,7 @@ async fn an_expired_session_is_replaced_if_no_attempt_had_an_effect() {
     let server =
         MockServer::start(|n, _| if n == 0 { Reaction::Respond(409, "", EXPIRED) } else { done() }).await;
     let client = client(&[&server.address], 5000);
-    client.set_key("k", json("1")).await.unwrap();
+    client.store().set("k", json("1")).await.unwrap();
     let numbers = server.numbers();
     assert_eq!(server.sessions().len(), 2);
     assert_ne!(numbers[0].0, numbers[1].0);
@@ -87,8 +88,8 @@ async fn an_expired_session_after_a_lost_attempt_is_an_unknown_outcome() {
             MockServer::start(move |n, _| if n == 0 { lost() } else { Reaction::Respond(409, "", EXPIRED) })
                 .await;
         let client = client(&[&server.address], 5000);
-        let error = client.set_key("k", json("1")).await.unwrap_err();
-        assert!(matches!(error, ClientError::Unknown { .. }), "{error:?}");
+        let error = client.store().set("k", json("1")).await.unwrap_err();
+        assert_unknown(&error);
         assert_eq!(server.seen().len(), 2, "the write was not begun anew");
     }
 }
@@ -97,6 +98,6 @@ async fn an_expired_session_after_a_lost_attempt_is_an_unknown_outcome() {
 async fn a_write_fails_if_its_sessions_keep_expiring() {
     count_only_idle_time();
     let server = MockServer::start(|_, _| Reaction::Respond(409, "", EXPIRED)).await;
-    let error = client(&[&server.address], 5000).set_key("k", json("1")).await.unwrap_err();
-    assert!(matches!(error, ClientError::Problem { status: 409, .. }), "{error:?}");
+    let error = client(&[&server.address], 5000).store().set("k", json("1")).await.unwrap_err();
+    assert_eq!(error.code, FailureCode::Conflict, "{error}");
 }

@@ -42,7 +42,7 @@ async fn every_request_has_the_token_even_after_a_fault() {
     let first = MockServer::start(script).await;
     let second = MockServer::start(|_, _| done()).await;
     let client = with_token(vec![first.address.clone(), second.address.clone()]);
-    client.set_key("k", json("1")).await.unwrap();
+    client.store().set("k", json("1")).await.unwrap();
     client.status_of_all().await;
     client.health(&first.address).await.unwrap();
     client.transfer(None).await.unwrap();
@@ -53,7 +53,7 @@ async fn every_request_has_the_token_even_after_a_fault() {
         probe.get::<Status>("/api/status", Duration::from_secs(5)).await.unwrap();
     }
     let hung = MockServer::start(|_, _| Reaction::Hang).await;
-    with_token(vec![hung.address.clone(), second.address.clone()]).set_key("k", json("1")).await.unwrap();
+    with_token(vec![hung.address.clone(), second.address.clone()]).store().set("k", json("1")).await.unwrap();
     assert!(hung.seen().iter().any(|seen| seen.line.starts_with("GET /health")), "{:?}", hung.seen());
     for server in [&first, &second, &hung] {
         let tokens = tokens(server);
@@ -76,14 +76,13 @@ async fn a_refusal_is_final_and_says_what_to_do() {
         (with_token(endpoints), "does not accept the token: it was revoked"),
     ] {
         for error in [
-            client.set_key("k", json("1")).await.unwrap_err(),
-            client.get_key("k").await.unwrap_err(),
-            client.recording().await.unwrap_err(),
+            client.store().set("k", json("1")).await.unwrap_err(),
+            client.store().get("k").await.unwrap_err(),
+            client.recording().await.unwrap_err().into(),
         ] {
             assert!(error.to_string().contains(advice), "{error}");
             assert!(!format!("{error:?}").contains(TOKEN), "{error:?}");
-            let failure = blocking::Failure::from(error);
-            assert_eq!(failure.code, blocking::FailureCode::Unauthorized);
+            assert_eq!(error.code, blocking::FailureCode::Unauthorized);
         }
     }
     assert_eq!((server.seen().len(), other.seen().len()), (6, 0));
@@ -91,11 +90,12 @@ async fn a_refusal_is_final_and_says_what_to_do() {
     let forbidden = problem!("forbidden", "app may only read");
     let server = MockServer::start(move |_, _| Reaction::Respond(403, "", forbidden)).await;
     let error = with_token(vec![server.address.clone(), other.address.clone()])
-        .set_key("k", json("1"))
+        .store()
+        .set("k", json("1"))
         .await
         .unwrap_err();
     assert_eq!(error.to_string(), "app may only read");
-    assert_eq!(blocking::Failure::from(error).code, blocking::FailureCode::Forbidden);
+    assert_eq!(error.code, FailureCode::Forbidden);
     assert_eq!((server.seen().len(), other.seen().len()), (1, 0));
 }
 
@@ -136,8 +136,8 @@ async fn an_endpoint_can_have_the_token() {
     for before in ["http://s3cret@", "http://:s3cret@", "http://:s3%63ret@", "s3cret@"] {
         let client = client(&[&format!("{before}{}", one.address), &two.address], 5000);
         assert!(client.endpoints().eq([&one.address, &two.address]));
-        client.set_key("k", json("1")).await.unwrap();
-        client.only(&two.address).unwrap().set_key("k", json("1")).await.unwrap();
+        client.store().set("k", json("1")).await.unwrap();
+        client.only(&two.address).unwrap().store().set("k", json("1")).await.unwrap();
     }
     for server in [&one, &two] {
         let tokens = tokens(server);

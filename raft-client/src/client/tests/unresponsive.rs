@@ -7,9 +7,12 @@ use super::*;
 #[tokio::test]
 async fn a_silent_name_server_is_named() {
     count_only_idle_time();
-    let error = client(&["unanswered:1"], 300).get_key("k").await.unwrap_err();
-    let ClientError::Unreachable { failures } = error else { panic!("{error:?}") };
-    assert_eq!(failures[0].error, "cannot connect: no name server has answered yet for the name unanswered");
+    let error = client(&["unanswered:1"], 300).store().get("k").await.unwrap_err();
+    assert_eq!(error.code, FailureCode::Unreachable, "{error}");
+    assert_eq!(
+        error.endpoints[0].error,
+        "cannot connect: no name server has answered yet for the name unanswered"
+    );
 }
 
 #[tokio::test]
@@ -25,8 +28,10 @@ async fn a_service_that_speaks_no_http_is_named_at_once() {
     });
     let client = client(&[&address], 5000);
     let began = Instant::now();
-    for error in [client.set_key("k", json("1")).await.unwrap_err(), client.get_key("k").await.unwrap_err()] {
-        assert!(matches!(error, ClientError::Protocol { .. }), "{error:?}");
+    for error in
+        [client.store().set("k", json("1")).await.unwrap_err(), client.store().get("k").await.unwrap_err()]
+    {
+        assert_eq!(error.code, FailureCode::Protocol, "{error}");
     }
     assert!(began.elapsed() < Duration::from_secs(2));
     service.abort();
@@ -75,10 +80,10 @@ async fn the_next_endpoint_is_asked_before_a_short_limit_ends() {
                 .map(String::as_str)
                 .collect();
             let began = Instant::now();
-            client(&endpoints, millis).set_key("k", json("1")).await.unwrap();
+            client(&endpoints, millis).store().set("k", json("1")).await.unwrap();
             let max = 350 * (endpoints.len() as u64 - 1);
             assert!(began.elapsed() < Duration::from_millis(max), "{millis}: {:?}", began.elapsed());
-            client(&endpoints, millis).delete_key("k").await.unwrap();
+            client(&endpoints, millis).store().delete("k").await.unwrap();
         }
     }
 }
@@ -91,7 +96,7 @@ async fn a_slow_cluster_gets_fewer_hedged_requests() {
     let two = slow().await;
     let client = client(&[&one.address, &two.address], 5000);
     for _ in 0..12 {
-        client.delete_key("k").await.unwrap();
+        client.store().delete("k").await.unwrap();
     }
     let sent =
         [one, two].iter().flat_map(MockServer::seen).filter(|seen| seen.line.contains("delete")).count();
@@ -126,10 +131,10 @@ async fn a_silent_address_causes_failover_to_the_next_address_of_the_name() {
     let name = format!("127.0.0.1.and.127.0.0.2:{port}");
     for millis in [300, 1000, 5000] {
         let client = client(&[&name], millis);
-        client.set_key("k", json("1")).await.unwrap();
+        client.store().set("k", json("1")).await.unwrap();
         let began = Instant::now();
-        let (one, two, three) =
-            tokio::join!(client.delete_key("a"), client.delete_key("b"), client.delete_key("c"));
+        let store = client.store();
+        let (one, two, three) = tokio::join!(store.delete("a"), store.delete("b"), store.delete("c"));
         assert!(one.is_ok() && two.is_ok() && three.is_ok(), "{one:?} {two:?} {three:?}");
         assert!(began.elapsed() < Duration::from_millis(150), "{:?}", began.elapsed());
     }

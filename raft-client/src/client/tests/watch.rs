@@ -108,7 +108,7 @@ async fn a_watch_does_not_occupy_the_pooled_connection() {
     let server =
         MockServer::start(|n, _| if n == 0 { done() } else { Reaction::Respond(200, "", change!(5)) }).await;
     let client = client(&[&server.address], 5000);
-    client.set_key("a", json("1")).await.unwrap();
+    client.store().set("a", json("1")).await.unwrap();
     let request = WatchRequest { keys: Keys::One("a".into()), since: None, previous: false };
     let _watcher = client.start_watch(request).await.unwrap();
     assert!(client.shared.endpoints.given[0].pools.current().is_connected());

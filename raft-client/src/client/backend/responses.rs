@@ -7,11 +7,12 @@ use bytes::Bytes;
 use raft_common::api::rows::Row;
 use raft_common::api::value;
 use raft_common::failure::{Failure, FailureCode};
-use raft_core::kv::{Operation, Page, Set, Transaction, TransactionResult};
+use raft_core::kv::{
+    KeyValue, LeaseInfo, Operation, OperationResult, Page, Set, Transaction, TransactionResult, Value,
+};
+use raft_core::types::LogIndex as Revision;
 use serde::Deserialize;
 use serde_json::value::RawValue;
-
-use crate::store::{KeyValue, LeaseInfo, OperationResult, Revision, Value};
 
 fn malformed(error: impl Display) -> Failure {
     Failure::new(FailureCode::Protocol, format!("cannot parse the response: {error}"))
@@ -48,7 +49,7 @@ impl<'a> Object<'a> {
     }
 }
 
-pub(in crate::store) fn field<'a, T: Deserialize<'a>>(body: &'a Bytes, name: &str) -> Result<T, Failure> {
+pub(crate) fn field<'a, T: Deserialize<'a>>(body: &'a Bytes, name: &str) -> Result<T, Failure> {
     Object::of(body)?.get(name)
 }
 

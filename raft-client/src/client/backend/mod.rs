@@ -1,34 +1,33 @@
 //! The backend of a client, which uses the HTTP API.
 
 mod requests;
-pub(super) mod responses;
+pub(crate) mod responses;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use hyper::Method;
+use raft_common::api::http::parts_of;
+use raft_common::api::protocol::{ErrorCause, is_for_operators};
 use raft_common::api::requests::transaction_body;
+use raft_common::api::{Changes, Deleted, Item, Request, Value, WatchRequest, Written};
 use raft_common::backend::{Backend, ChangeSource, PageRequest, Progress, Response};
 use raft_common::call::Options;
 use raft_common::failure::{Failure, FailureCode};
 use raft_common::leases::LeaseRegistry;
 use raft_common::system::background::Spawner;
-use raft_core::kv::{Page, Transaction, TransactionResult};
+use raft_core::kv::{LeaseId, LeaseInfo, Page, Transaction, TransactionResult};
+use raft_core::types::LogIndex as Revision;
 use serde_json::json;
 
-use super::{
-    Changes, Deleted, Item, LeaseId, LeaseInfo, Request, Revision, Store, Value, WatchRequest, Written,
-};
-use crate::client::{Client, Watcher};
+use super::api_request::ApiRequest;
+use super::connection::{BYTES, JSON};
+use super::watch::Watcher;
+use super::{Client, wire};
 use responses::field;
 
 impl Client {
-    /// Returns the typed interface to the store. It shares this client's connections and options.
-    #[must_use]
-    pub fn store(&self) -> Store {
-        Store::new(HttpBackend(self.clone()), Options::default())
-    }
-
     pub(crate) fn with_options(&self, options: Options) -> Result<Client, Failure> {
         let client = self.with_timeout(options.time(self.timeout())?);
         Ok(match options.consistency {
@@ -40,7 +39,7 @@ impl Client {
 
 /// Sends the requests of a store through a client.
 #[derive(Debug)]
-struct HttpBackend(Client);
+pub(crate) struct HttpBackend(pub(crate) Client);
 
 impl HttpBackend {
     async fn fetch(&self, request: Request<'_>, options: Options) -> Result<Bytes, Failure> {
@@ -54,15 +53,40 @@ impl HttpBackend {
 
 impl Backend for HttpBackend {
     fn get<'a>(&'a self, key: &'a str, options: Options) -> Response<'a, Option<Item>> {
-        Box::pin(async move { Ok(self.0.with_options(options)?.get_key(key).await?) })
+        Box::pin(async move {
+            let client = self.0.with_options(options)?;
+            let target = wire::key_path("/api/raw/", key)?;
+            let target = format!("{target}?consistency={}", wire::consistency(client.consistency));
+            match client.read(target).await {
+                Ok(response) => Ok(Some(wire::item(response)?)),
+                Err(error) if error.is(ErrorCause::KeyNotSet) => Ok(None),
+                Err(error) => Err(error.into()),
+            }
+        })
     }
 
     fn set<'a>(&'a self, key: &'a str, value: Value, options: Options) -> Response<'a, Written> {
-        Box::pin(async move { Ok(self.0.with_options(options)?.set_key(key, value).await?) })
+        Box::pin(async move {
+            let client = self.0.with_options(options)?;
+            let (content_type, body) = match value {
+                Value::Json(text) => (JSON, text),
+                Value::Bytes(data) => (BYTES, data),
+            };
+            let target = wire::key_path("/api/raw/", key)?;
+            let response =
+                client.write(&client.retry_state(), Method::PUT, target, content_type, body).await?;
+            Ok(wire::written(&response)?)
+        })
     }
 
     fn delete<'a>(&'a self, key: &'a str, options: Options) -> Response<'a, Deleted> {
-        Box::pin(async move { Ok(self.0.with_options(options)?.delete_key(key).await?) })
+        Box::pin(async move {
+            let client = self.0.with_options(options)?;
+            let body = wire::delete_body(key)?;
+            let target = "/api/delete".to_owned();
+            let response = client.write(&client.retry_state(), Method::POST, target, JSON, body).await?;
+            Ok(wire::deleted(&response)?)
+        })
     }
 
     fn transact(&self, txn: Transaction, options: Options) -> Response<'_, (TransactionResult, Revision)> {
@@ -120,15 +144,45 @@ impl Backend for HttpBackend {
     }
 
     fn propose<'a>(&'a self, on: Option<&'a str>, command: Bytes, options: Options) -> Response<'a, Bytes> {
-        Box::pin(async move { Ok(self.0.with_options(options)?.propose_command(on, command).await?) })
+        Box::pin(async move {
+            let client = self.0.with_options(options)?;
+            let target =
+                wire::object(on)?.map_or("/api/propose".to_owned(), |on| format!("/api/propose?{on}"));
+            Ok(client.write(&client.retry_state(), Method::POST, target, BYTES, command).await?.body)
+        })
     }
 
     fn query<'a>(&'a self, on: Option<&'a str>, query: Bytes, options: Options) -> Response<'a, Bytes> {
-        Box::pin(async move { Ok(self.0.with_options(options)?.send_query(on, query).await?) })
+        Box::pin(async move {
+            let client = self.0.with_options(options)?;
+            let on = wire::object(on)?.map(|on| on + "&").unwrap_or_default();
+            let target = format!("/api/query?{on}consistency={}", wire::consistency(client.consistency));
+            Ok(client.send(&ApiRequest::new(Method::POST, target, Some(BYTES), query)).await?.body)
+        })
     }
 
+    // It does not retry an operator's request if that could do harm.
     fn request<'a>(&'a self, request: Request<'a>, options: Options) -> Response<'a, String> {
-        Box::pin(async move { Ok(self.0.with_options(options)?.send_request(request).await?) })
+        Box::pin(async move {
+            let client = self.0.with_options(options)?;
+            let (method, path, json) = parts_of(request);
+            let target = wire::target(path)?;
+            let body = Bytes::copy_from_slice(json.as_bytes());
+            let response = match (&method, is_for_operators(path)) {
+                (&Method::GET, true) => client.send(&ApiRequest::report(target)).await?,
+                (&Method::GET, false) => {
+                    let separator = if path.contains('?') { '&' } else { '?' };
+                    let consistency = wire::consistency(client.consistency);
+                    client.read(format!("{target}{separator}consistency={consistency}")).await?
+                }
+                (_, true) => client.send_admin_bytes(method, target, body).await?,
+                (_, false) if request.only_reads() => {
+                    client.send(&ApiRequest::new(method, target, Some(JSON), body)).await?
+                }
+                (_, false) => client.write(&client.retry_state(), method, target, JSON, body).await?,
+            };
+            Ok(wire::text(response)?)
+        })
     }
 
     fn status(&self, options: Options) -> Response<'_, String> {
@@ -148,11 +202,11 @@ impl Backend for HttpBackend {
     }
 
     fn lease_registry(&self) -> &LeaseRegistry {
-        self.0.leases()
+        &self.0.shared.lease_registry
     }
 
     fn background(&self) -> &Spawner {
-        self.0.background()
+        &self.0.shared.background
     }
 }
 
