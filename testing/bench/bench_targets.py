@@ -196,6 +196,11 @@ def start_raft(directory: Path, size: int, stack: ExitStack) -> Server:
     return ExternalServer("raft", cluster, f"raft-server: {version(server_binary())}")
 
 
+def start_raft_with_http2(directory: Path, size: int, stack: ExitStack) -> Server:
+    cluster = stack.enter_context(Cluster(directory, size))
+    return ExternalServer("raft", cluster, f"http2: {version(server_binary())}", protocol="http2")
+
+
 def start_raft_as_etcd(directory: Path, size: int, stack: ExitStack) -> Server:
     cluster = stack.enter_context(Cluster(directory, size))
     return ExternalServer("etcd", cluster, f"raft-server with etcd's API: {version(server_binary())}")
@@ -251,6 +256,7 @@ TARGETS = {
     "bare": Target(BaselineServer),
     "raft": Target(start_raft),
     "client": Target(start_raft, shares=True),
+    "http2": Target(start_raft_with_http2, shares=True),
     "etcd": Target(start_etcd),
     "grpc": Target(start_etcd, shares=True),
     "raft_grpc": Target(start_raft_as_etcd, shares=True),

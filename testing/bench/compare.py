@@ -7,6 +7,7 @@ all nodes for one operation, "client µs" that of the load generator, with the n
 
   raft       raft-server over HTTP; each connection has one call under way
   client     one client of raft-node; its calls share a connection
+  http2      the same calls over one HTTP/2 connection to the leader
   bare       processes that only sync and forward a put; needs --operations put --connections 1
   etcd       etcd over HTTP and JSON, like raft
   grpc       etcd over gRPC; all calls share a connection to the leader, like client
@@ -74,9 +75,9 @@ def arguments() -> argparse.Namespace:
         parser.error("bare has only --operations put --connections 1")
     within = set(options.targets) & {"embedded", "openraft"}
     if "txn" in options.operations and (
-        within or set(options.targets) & {"client", "grpc", "raft_grpc", "python"}
+        within or set(options.targets) & {"client", "http2", "grpc", "raft_grpc", "python"}
     ):
-        parser.error("client, grpc, raft_grpc, embedded, openraft and python have only put and get")
+        parser.error("client, http2, grpc, raft_grpc, embedded, openraft and python have only put and get")
     if within and options.nodes != [3]:
         parser.error("embedded and openraft always have 3 nodes")
     return options

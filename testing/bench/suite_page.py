@@ -28,6 +28,7 @@ SECTIONS = {
     "footprint": ("counter-memory", "key-memory"),
     "large-store": ("large-store",),
     "openraft": ("openraft",),
+    "multiplexing": ("multiplexing",),
     "breadth": ("breadth",),
 }
 """The workloads of each part of the page. A part has the results of one run."""

@@ -24,6 +24,8 @@ write meanwhile, and counts the changes that arrive.
   --connections N      kept-alive connections, one request in flight on each (64)
   --in-flight N        instead: N requests in flight that share the connections of one client. For raft, this
                        is the client of raft-node
+  --protocol client|http2
+                       what carries these requests to raft: that client, or one HTTP/2 connection (client)
   --rate R             begin R requests a second at fixed times, however long the responses take; latencies
                        count from these times. Without it, each request begins when an earlier one completes
   --seconds S          how long to measure (10)
@@ -120,6 +122,19 @@ pub enum EndpointChoice {
     Leader,
 }
 
+/// What carries the requests that share a connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Protocol {
+    /// The client of raft-node, with its multiplexed protocol.
+    Client,
+    /// One HTTP/2 connection to the leader.
+    Http2,
+}
+
+impl Protocol {
+    const ALL: [(&str, Protocol); 2] = [("client", Protocol::Client), ("http2", Protocol::Http2)];
+}
+
 /// The arguments. [`HELP`] explains them.
 #[derive(Clone, Debug)]
 #[expect(missing_docs, reason = "the help has it")]
@@ -130,6 +145,7 @@ pub struct Args {
     pub connections: u32,
     /// How many requests share the connections of one client. `None` if each has a connection of its own.
     pub in_flight: Option<u32>,
+    pub protocol: Protocol,
     /// Requests a second. `None` for a closed loop.
     pub rate: Option<f64>,
     pub seconds: Duration,
@@ -200,6 +216,7 @@ impl Args {
             endpoints: Vec::new(),
             connections: 64,
             in_flight: None,
+            protocol: Protocol::Client,
             rate: None,
             seconds: Duration::from_secs(10),
             warmup: Duration::from_secs(1),
@@ -225,6 +242,7 @@ impl Args {
     fn take(&mut self, name: &str, value: &str) -> Result<(), String> {
         match name {
             "--target" => self.target = choice(name, value, &TargetApi::ALL)?,
+            "--protocol" => self.protocol = choice(name, value, &Protocol::ALL)?,
             "--route" => {
                 self.route =
                     choice(name, value, &[("all", EndpointChoice::All), ("leader", EndpointChoice::Leader)])?

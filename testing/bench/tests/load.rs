@@ -27,6 +27,8 @@ fn requests_are_counted_however_they_are_sent() {
         (OWN, "put --connections 2 --values drawn"),
         (OWN, "get --in-flight 9"),
         (OWN, "put --in-flight 9 --rate 100"),
+        (OWN, "put --in-flight 9 --protocol http2"),
+        (OWN, "get --in-flight 9 --protocol http2 --value-bytes 100000"),
         (GRPC, "get --in-flight 2000"),
         (GRPC, "get --connections 2 --value-bytes 100000"),
     ] {
