@@ -4,6 +4,7 @@ use std::io;
 use std::pin::pin;
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use hyper::header::AUTHORIZATION;
 use raft_common::api::protocol::{LIVENESS_PATH, MULTIPLEX_PATH, frames};
 use raft_common::network::tls::Stream;
@@ -40,7 +41,7 @@ pub(super) async fn within<T>(
 }
 
 impl Endpoint {
-    /// Asks for `protocol`. Returns the status of the last response, and its connection. Each step may take
+    /// Asks for `protocol`. Returns the status of a response, and its connection. Each step may take
     /// `limit`. The address is avoided if a response takes longer than `stall`.
     pub(super) async fn upgrade(
         &self,
@@ -56,15 +57,31 @@ impl Endpoint {
             let status = with_stall_callback(response, pin!(sleep(stall)), || self.avoid(Some(peer))).await;
             status.map(|status| (status, stream))
         };
-        match request(stream, MULTIPLEX_PATH).await {
-            // A second timeout would only delay the failover from a node that hangs.
-            result @ (Ok((101, _)) | Err(UpgradeError::TimedOut(_))) => return result,
-            // A proxy may reject an unknown path with any status, or close the connection.
-            other => drop(other),
-        }
+        let mut current = pin!(request(stream, MULTIPLEX_PATH));
         // Nodes up to release 0.12.0 switch at this path.
-        let stream = within(limit, self.checked_stream_to(peer, Instant::now() + 2 * limit)).await?;
-        request(stream, LIVENESS_PATH).await
+        let mut older = Box::pin(async {
+            let stream = within(limit, self.checked_stream_to(peer, Instant::now() + 2 * limit)).await?;
+            request(stream, LIVENESS_PATH).await
+        });
+        // A proxy may reject an unknown path with any status, close the connection, or never respond. The
+        // requests overlap then, because a second timeout would delay the failover from a node that hangs.
+        let older_result = tokio::select! {
+            biased;
+            result = &mut current => match result {
+                Ok((101, _)) | Err(UpgradeError::TimedOut(_)) => return result,
+                _ => None,
+            },
+            result = sleep(limit / 2).then(|()| &mut older) => Some(result),
+        };
+        match older_result {
+            None => older.await,
+            Some(switched @ Ok((101, _))) => switched,
+            // A node that is only slow still switches at the current path.
+            Some(Ok(declined)) => {
+                Ok(current.await.ok().filter(|(status, _)| *status == 101).unwrap_or(declined))
+            }
+            Some(Err(_)) => current.await,
+        }
     }
 }
 
