@@ -17,11 +17,12 @@ from dataclasses import dataclass
 from http.client import HTTPConnection
 
 import pytest
-from raft_harness import TIMEOUT, Node, eventually
+from raft_harness import TIMEOUT, Cluster, Node, eventually
 from raft_harness.disk_faults import FaultyDiskCluster, FaultyDiskNode
 from raft_harness.etcd_api import DATA, END_STREAM, RST_STREAM, GrpcConnection, b64, encode
 from raft_harness.large_writes import LARGE_VALUE, fill_until_delayed, fill_until_rejected, make_leader
 from raft_harness.python_binding import environment
+from raft_harness.tls import TlsCluster
 from raft_py import AsyncRaftClient, RaftClient, RaftNode, call_async, latest
 from raft_py.batteries import ReplDict
 
@@ -214,6 +215,40 @@ def test_a_node_without_a_leader_sends_only_the_writes_whose_callers_wait(target
             other.start()
         assert waiting.getresponse().status == 200
     assert stored_values(target) == {}
+
+
+def send_write_and_further_input(node, key, further):
+    connection = node.http.connect()
+    connection.settimeout(TIMEOUT)
+    head = f"PUT /api/raw/{key}?timeout_ms=60000 HTTP/1.1\r\nhost: {node.address}\r\n"
+    connection.sendall(f"{head}content-type: application/json\r\ncontent-length: 1\r\n\r\n1".encode())
+    time.sleep(0.2)  # The node reads the request alone.
+    connection.sendall(further)
+    return connection
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("kind", [Cluster, TlsCluster])
+def test_further_input_neither_ends_a_write_nor_hides_that_its_caller_has_gone(make_cluster, kind):
+    node, *others = make_cluster(kind=kind).start()
+    for other in others:
+        other.kill()
+    node.wait_without_leader()
+    request = f"GET /livez HTTP/1.1\r\nhost: {node.address}\r\n\r\n".encode()
+    # The last one exceeds what the node reads ahead.
+    inputs = [b"\r\n", request, request * 1600]
+    with ExitStack() as stack:
+        for further in inputs[:2]:
+            send_write_and_further_input(node, "abandoned", further).close()
+        waiting = [stack.enter_context(send_write_and_further_input(node, "awaited", it)) for it in inputs]
+        time.sleep(1)  # Nothing tells a caller that the node has noticed.
+        for other in others:
+            other.start()
+        for connection, further in zip(waiting, inputs, strict=True):
+            connection.sendall(request.replace(b"\r\n\r\n", b"\r\nconnection: close\r\n\r\n"))
+            responses = stack.enter_context(connection.makefile("rb")).read()
+            assert responses.count(b"HTTP/1.1 200 ") == 2 + further.count(request), responses[:500]
+    assert list(node.store()) == ["awaited"]
 
 
 @pytest.mark.full

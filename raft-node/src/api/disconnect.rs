@@ -70,10 +70,10 @@ pub(crate) fn check_client() -> Result<(), RequestError> {
     if may_be_gone { Err(client_gone()) } else { Ok(()) }
 }
 
-/// The error for a request that was not sent. Only a client that has closed just its sending side, or has
-/// pipelined requests over TLS, receives it.
+/// The error for a request that was not sent. Only a client that has closed just its sending side receives
+/// it.
 pub(crate) fn client_gone() -> RequestError {
     let reason = "the client seemed to close its connection while the request was waiting. Retry it, and \
-                  neither close the connection nor send on it before the response";
+                  keep the connection open until the response";
     RequestError::NoLeader { reason: reason.into() }
 }

@@ -5,17 +5,17 @@
 //! is earlier than its present one.
 
 use std::io;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use hyper::rt::{Read, ReadBufCursor, Write};
 use hyper_util::rt::TokioIo;
 use raft_common::network::tls::Stream;
 use raft_fork::sync::Mutex;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, ReadBuf};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::time::{Instant, Sleep};
 
 use super::protocol_errors;
@@ -35,6 +35,8 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 const MIN_READ_RATE: usize = 16 << 10;
 /// How long a connection may be idle between requests.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(75);
+/// How much further input is read during a request, to find out whether the client has closed its side.
+const MAX_READ_AHEAD_BYTES: usize = 64 << 10;
 /// How long requests in flight may take after the server is told to stop.
 pub(crate) const SHUTDOWN_GRACE: Duration = Duration::from_secs(1);
 
@@ -342,8 +344,8 @@ impl ConnectionTimer {
 /// A client's socket. It reports reads and writes to the connection's state.
 pub(crate) struct TrackedSocket {
     io: TokioIo<Stream>,
-    /// What was read already.
-    read: Bytes,
+    /// The input that hyper has not taken yet.
+    read: BytesMut,
     connection: Arc<ConnectionState>,
     /// The rest of the error that replaces hyper's response.
     refusal: Vec<u8>,
@@ -361,7 +363,7 @@ impl TrackedSocket {
         let io = TokioIo::new(stream);
         TrackedSocket {
             io,
-            read,
+            read: read.into(),
             connection,
             refusal: Vec::new(),
             silent: true,
@@ -372,7 +374,7 @@ impl TrackedSocket {
     }
 
     /// Returns the stream, and the input that hyper has not taken.
-    pub(super) fn into_parts(self) -> (Stream, Bytes) {
+    pub(super) fn into_parts(self) -> (Stream, BytesMut) {
         (self.io.into_inner(), self.read)
     }
 
@@ -399,6 +401,21 @@ impl TrackedSocket {
             Ok::<_, io::Error>(())
         };
         let _ = tokio::time::timeout(SHUTDOWN_GRACE, message).await;
+    }
+
+    /// Ready once the client has closed its sending side. The input before that, such as pipelined requests,
+    /// is kept for hyper. Peeking cannot tell the two apart, because with TLS the end is a message too.
+    fn poll_end_of_input(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        while self.read.len() < MAX_READ_AHEAD_BYTES {
+            match ready!(pin!(self.io.inner_mut().read_buf(&mut self.read)).poll(cx)) {
+                // Hyper may be waiting for this input.
+                Ok(1..) => cx.waker().wake_by_ref(),
+                // Many TLS clients send no close_notify.
+                Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Poll::Ready(Ok(())),
+                end => return Poll::Ready(end.map(drop)),
+            }
+        }
+        Poll::Pending
     }
 
     /// Writes the rest of the error. Reports `bare` bytes as written once it is done, because hyper counts
@@ -457,15 +474,13 @@ impl Write for TrackedSocket {
         if self.begins && phase != Phase::Working && !ends_with_input {
             return Poll::Ready(Ok(()));
         }
-        let input = self.io.inner().socket().poll_peek(cx, &mut ReadBuf::new(&mut [0]));
-        // Further input is a pipelined request. With TLS it may be the end, because that is a message.
-        let is_pipelined = matches!((&input, self.io.inner()), (Poll::Ready(Ok(1..)), Stream::Plain(_)));
-        self.disconnect_flag.set(input.is_ready() && !is_pipelined);
-        Poll::Ready(match input {
-            Poll::Ready(Err(reset)) => Err(reset),
-            Poll::Ready(Ok(_)) if ends_with_input => Err(io::ErrorKind::UnexpectedEof.into()),
-            _ => Ok(()),
-        })
+        let end = self.poll_end_of_input(cx);
+        self.disconnect_flag.set(end.is_ready());
+        let has_ended = end?.is_ready();
+        if ends_with_input && (has_ended || !self.read.is_empty()) {
+            return Poll::Ready(Err(io::ErrorKind::UnexpectedEof.into()));
+        }
+        Poll::Ready(Ok(()))
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
