@@ -14,9 +14,7 @@ pub struct Call<'a> {
     /// client.
     pub consistency: Option<Consistency>,
     /// Whether to cancel the call. It is called about twenty times a second on the calling thread. If it
-    /// returns true, the call fails with
-    /// [`FailureCode::Interrupted`](crate::failure::FailureCode::Interrupted). A write may then have happened,
-    /// or may still happen.
+    /// returns true, the call fails with `Interrupted`. A write may then have happened, or may still happen.
     pub interrupted: Option<&'a dyn Fn() -> bool>,
 }
 
@@ -29,8 +27,7 @@ pub trait Requests {
     fn request(&self, request: Request<'_>, call: Call<'_>) -> Result<String, Failure>;
 }
 
-/// The options of a call that a [`Backend`](crate::backend::Backend) gets. `None` means the default of the node
-/// or client.
+/// The options of a call that a `Backend` gets. `None` means the default of the node or client.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Options {
     /// The time limit.
