@@ -167,5 +167,5 @@ fn json_in_another_encoding_is_refused_with_the_cause() {
             assert!(response.json()["detail"].as_str().unwrap().contains(cause), "{}", response.json());
         }
     }
-    assert_eq!(node.get("/api/get/k").status, 404);
+    assert_eq!(node.get("/api/raw/k").status, 404);
 }
