@@ -254,7 +254,7 @@ const REFUSALS: &[Refusal] = &[
     ("POST /api/set", AS_JSON, r#"{"ttl":5}"#, 400, "bad_request", "`ttl`, expected one of `if`, `key`, "),
     ("POST /api/set", AS_JSON, TEXT_AS_TTL, 400, "bad_request", "string \"5\", expected a whole number"),
     ("POST /api/increment", AS_JSON, BY_HALF, 400, "bad_request", "`0.5`, expected a whole number"),
-    ("POST /api/txn", AS_JSON, r#"{"if":{}}"#, 400, "bad_request", "`if`: invalid type: object, expected an"),
+    ("POST /api/txn", AS_JSON, r#"{"if":{}}"#, 400, "bad_request", "`if`: invalid type: map, expected an"),
     ("POST /api/set?ttl=1", AS_JSON, SET, 400, "bad_request", "ttl"),
     ("POST /api/set?timeout_ms=0", AS_JSON, SET, 400, "bad_request", "timeout_ms"),
     ("POST /api/set", AS_TEXT, SET, 415, "unsupported_media_type", "text/plain"),

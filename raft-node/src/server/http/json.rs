@@ -69,31 +69,11 @@ fn explain<'a>(text: &'a [u8], seed: impl DeserializeSeed<'a>, error: &serde_jso
     let again = seed.deserialize(serde_path_to_error::Deserializer::new(&mut json, &mut track));
     match (again, track.path()) {
         (Err(error), path) if path.iter().any(|segment| !matches!(segment, Segment::Unknown)) => {
-            format!("field `{path}`: {}", with_json_type_names(&error))
+            format!("field `{path}`: {error}")
         }
-        _ if error.is_data() => with_json_type_names(error),
+        _ if error.is_data() => error.to_string(),
         _ => format!("the body is not a JSON object: {error}"),
     }
-}
-
-/// Describes an error with JSON's names of types: serde gives those of Rust.
-pub(crate) fn with_json_type_names(error: &serde_json::Error) -> String {
-    let text = error.to_string();
-    // The input may contain ", expected" too, so split at the last one.
-    let Some((found, expected)) = text.rsplit_once(", expected ") else { return text };
-    let found = match found {
-        "invalid type: map" => "invalid type: object",
-        "invalid type: sequence" => "invalid type: array",
-        other => other,
-    };
-    let (wanted, place) = expected.split_at(expected.find(" at line ").unwrap_or(expected.len()));
-    let wanted = match wanted {
-        "u32" | "u64" => "a whole number that is not negative",
-        "i64" => "a whole number",
-        "a sequence" => "an array",
-        other => other,
-    };
-    format!("{found}, expected {wanted}{place}")
 }
 
 /// A whole number, also as languages without integers write it: `5.0`, `5e0` or `-0`.
@@ -123,7 +103,7 @@ impl<T: TryFrom<i128>> Visitor<'_> for WholeNumberVisitor<T> {
     type Value = T;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(type_name::<T>())
+        write!(f, "a whole number that fits {}", type_name::<T>())
     }
 
     fn visit_u64<E: Error>(self, number: u64) -> Result<T, E> {
@@ -168,6 +148,6 @@ mod tests {
         }
         assert_eq!(serde_json::from_str::<WholeNumber<i64>>("-2.0").unwrap().0, -2);
         let too_many = serde_json::from_str::<WholeNumber<u32>>("4294967296.0").err().unwrap().to_string();
-        assert!(too_many.starts_with("invalid value: integer `4294967296`, expected u32"), "{too_many}");
+        assert!(too_many.contains("`4294967296`, expected a whole number that fits u32"), "{too_many}");
     }
 }

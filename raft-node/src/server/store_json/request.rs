@@ -152,8 +152,7 @@ fn add_tests(
     for (name, operand) in numbers {
         let Some((is, text)) = given.json(name).map(comparison) else { continue };
         let number = serde_json::from_str(text.get()).map(|json::WholeNumber(number)| number);
-        let wrong =
-            |error| wrong(format!("field `{name}` of a condition: {}", json::with_json_type_names(&error)));
+        let wrong = |error| wrong(format!("field `{name}` of a condition: {error}"));
         add(is, operand(number.map_err(wrong)?));
     }
     if let Some((is, text)) = given.json("value").map(comparison) {
@@ -263,7 +262,7 @@ mod tests {
             (r#"{"then": [{"get": {"key": "a", "prefix": "b"}}]}"#, "give only one of"),
             (r#"{"then": [{"get": {"key_base64": "!"}}]}"#, "field `key_base64` is not base64"),
             (r#"{"then": [{"delete": {"key": "a"}, "get": {"key": "a"}}]}"#, "with one of `set`"),
-            (r#"{"then": {}}"#, "field `then`: invalid type: object, expected an array"),
+            (r#"{"then": {}}"#, "field `then`: invalid type: map, expected an array"),
             (r#"{"then": [null]}"#, "field `then[0]`: invalid type: null, expected a JSON object"),
             (r#"{"then": [{"get": null}]}"#, "with one of `set`"),
             (r#"{"then": [{"get": {"key": null, "key": "a"}}]}"#, "duplicate field `key`"),
