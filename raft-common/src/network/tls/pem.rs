@@ -1,36 +1,30 @@
-//! Reads certificates and keys, and tolerates common formatting mistakes. No message quotes a file, because
-//! it may have a private key in it.
+//! Reads certificates and keys in PEM format. No message quotes a file, or the parser's error, because they
+//! may have a private key in them.
 
 use std::path::Path;
 
-use bytes::Bytes;
-use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::pem::{Error, PemObject as _};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use webpki::EndEntityCert;
 
 use super::files::TlsError;
 use crate::system::text;
 
-const CORRUPT: &str = "what it contains is corrupt or incomplete: copy the file again";
-const MISSING_LINE_ENDS: &str = "its line ends are lost: copy the file again (a shell keeps them in \
-    \"$VARIABLE\", with the quotes)";
+const CORRUPT: &str = "its PEM is corrupt or incomplete: copy the file again, with its line ends and without \
+    indentation";
 
 /// Reads the certificates in a file. There is at least one.
 ///
 /// # Errors
 /// When the file cannot be read, or contains no certificate or a corrupt one.
 pub fn certificates(file: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
-    let content = read(file)?;
-    let binary = CertificateDer::from(content.to_vec());
-    if EndEntityCert::try_from(&binary).is_ok() {
-        return Ok(vec![binary]);
+    let text = read(file)?;
+    // The parser skips a certificate whose first line is corrupt, which would go unnoticed among several.
+    let expected = text.matches("-BEGIN CERTIFICATE-").count();
+    if expected == 0 {
+        return Err(missing(file, &text, "certificate", "x509"));
     }
-    let text = normalize(&content, "CERTIFICATE").map_err(|reason| unreadable(file, reason))?;
     let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text.as_bytes()).collect();
-    match found {
-        Ok(found) if found.is_empty() => Err(TlsError::Empty { file: file.into(), what: "certificate" }),
-        found => found.map_err(|_| unreadable(file, CORRUPT)),
-    }
+    found.ok().filter(|found| found.len() == expected).ok_or_else(|| unreadable(file, CORRUPT))
 }
 
 /// Reads the first private key in a file.
@@ -38,59 +32,36 @@ pub fn certificates(file: &Path) -> Result<Vec<CertificateDer<'static>>, TlsErro
 /// # Errors
 /// When the file cannot be read, or contains no private key, a corrupt one, or one with a password.
 pub fn private_key(file: &Path) -> Result<PrivateKeyDer<'static>, TlsError> {
-    let content = read(file)?;
-    if let Ok(key) = PrivateKeyDer::try_from(content.to_vec()) {
-        return Ok(key);
-    }
-    let text = normalize(&content, "PRIVATE KEY").map_err(|reason| unreadable(file, reason))?;
-    // Both ways of writing such a key have this word.
-    if text.contains("ENCRYPTED") {
-        return Err(unreadable(file, "the key has a password: openssl pkey -in FILE -out NEW removes it"));
-    }
-    match PrivateKeyDer::pem_slice_iter(text.as_bytes()).next() {
-        None => Err(TlsError::Empty { file: file.into(), what: "private key" }),
-        Some(found) => found.map_err(|_| unreadable(file, CORRUPT)),
-    }
+    let text = read(file)?;
+    PrivateKeyDer::from_pem_slice(text.as_bytes()).map_err(|error| match error {
+        // Both ways of writing such a key have this word.
+        _ if text.contains("ENCRYPTED") => {
+            unreadable(file, "the key has a password: openssl pkey -in FILE -out NEW removes it")
+        }
+        Error::NoItemsFound if !text.contains("PRIVATE KEY-") => missing(file, &text, "private key", "pkey"),
+        _ => unreadable(file, CORRUPT),
+    })
+}
+
+fn read(file: &Path) -> Result<String, TlsError> {
+    let bytes = std::fs::read(file).map_err(|error| unreadable(file, &error.to_string()))?;
+    // PEM itself is ASCII, but comments around it may be in any encoding.
+    let text = text::decode(&bytes).unwrap_or_else(|_| String::from_utf8_lossy(&bytes));
+    // Concatenated files have a byte-order mark each.
+    Ok(text.replace('\u{feff}', ""))
 }
 
 fn unreadable(file: &Path, reason: &str) -> TlsError {
     TlsError::Unreadable { file: file.into(), reason: reason.to_owned() }
 }
 
-fn read(file: &Path) -> Result<Bytes, TlsError> {
-    let bytes = std::fs::read(file).map_err(|error| unreadable(file, &error.to_string()))?;
-    let decoded = text::decode(&bytes).map(|text| Bytes::from(text.into_owned()));
-    Ok(decoded.unwrap_or_else(|_| bytes.into()))
-}
-
-/// Returns the parts of a PEM file whose names end so, in the form that the standard requires. Copied text
-/// may have more blanks or fewer dashes.
-///
-/// # Errors
-/// When the line ends are lost. Other programs do not read such a file either.
-fn normalize(content: &[u8], wanted: &str) -> Result<String, &'static str> {
-    let text = String::from_utf8_lossy(content);
-    let mut rest = &*text;
-    let mut normalize = String::new();
-    while let Some((_, part)) = rest.split_once("-BEGIN ") {
-        let (name, part) = part.split_once('-').unwrap_or((part, ""));
-        // A truncated part ends where the next one begins.
-        let end = part.find("-BEGIN ").unwrap_or(part.len());
-        rest = &part[end..];
-        if !name.ends_with(wanted) {
-            continue;
-        }
-        let (body, end) =
-            part[..end].split_once("-END ").map_or((&part[..end], ""), |(body, _)| (body, name));
-        let body = body.trim_matches(['-', ' ', '\t']);
-        if !body.starts_with(['\n', '\r']) {
-            return Err(MISSING_LINE_ENDS);
-        }
-        normalize.extend(["-----BEGIN ", name, "-----\n"]);
-        normalize.extend(body.chars().filter(|c| !c.is_whitespace()));
-        normalize.extend(["\n-----END ", end, "-----\n"]);
+/// Returns the error for a file that has no `what`. `command` is openssl's command for that.
+fn missing(file: &Path, text: &str, what: &'static str, command: &str) -> TlsError {
+    if !text.contains(['\0', char::REPLACEMENT_CHARACTER]) {
+        return TlsError::Empty { file: file.into(), what };
     }
-    Ok(normalize)
+    let conversion = format!("openssl {command} -inform DER -in FILE -out NEW");
+    unreadable(file, &format!("it is not PEM text: save it as UTF-8, or convert DER with {conversion}"))
 }
 
 #[cfg(test)]
@@ -125,26 +96,51 @@ Py1+pN99ExDtfoUbCg==
         [certificate.map_err(message), key.map_err(message)]
     }
 
+    fn utf16(text: &str) -> Vec<u8> {
+        text.encode_utf16().flat_map(u16::to_le_bytes).collect()
+    }
+
     #[test]
     fn pem_files_are_read_in_common_encodings() {
-        let both = format!("Subject: CN = a\n{CERTIFICATE}{KEY}");
+        let both = format!("{CERTIFICATE}Subject: CN = a\n{KEY}");
         let expected = read_both(both.as_bytes());
-        let [Ok(certificate), Ok(key)] = &expected else { panic!("{expected:?}") };
-        assert_eq!(read_both(certificate)[0].as_ref(), Ok(certificate));
-        assert_eq!(read_both(key)[1].as_ref(), Ok(key));
-        let utf16 = |text: &str| -> Vec<u8> { text.encode_utf16().flat_map(u16::to_le_bytes).collect() };
+        assert!(expected.iter().all(Result::is_ok), "{expected:?}");
         for (how, content) in [
             ("Windows", both.replace('\n', "\r\n").into_bytes()),
             ("old Mac", both.replace('\n', "\r").into_bytes()),
             ("byte-order mark", format!("\u{feff}{both}").into_bytes()),
+            ("two marks", format!("\u{feff}{KEY}\u{feff}{CERTIFICATE}").into_bytes()),
             ("UTF-16", utf16(&format!("\u{feff}{both}"))),
-            ("indented", both.replace('\n', "\n    ").into_bytes()),
             ("empty lines", both.replace('\n', "\n\n").into_bytes()),
-            ("copied without the first and last dash", both.replace("-----\n", "----\n").into_bytes()),
+            ("spaces after each line", both.replace('\n', "  \n").into_bytes()),
             ("a comment in Latin-1", [b"M\xfcller\n", both.as_bytes()].concat()),
             ("no last line end", both.trim_end().as_bytes().to_vec()),
         ] {
             assert_eq!(read_both(&content), expected, "{how}");
+        }
+    }
+
+    #[test]
+    fn other_formats_are_refused_with_advice() {
+        let both = format!("{CERTIFICATE}{KEY}");
+        let [certificate, key] = read_both(both.as_bytes()).map(Result::unwrap);
+        for content in [certificate, key, utf16(&both)] {
+            let [certificate, key] = read_both(&content).map(Result::unwrap_err);
+            assert!(certificate.contains("UTF-8, or convert DER with openssl x509"), "{certificate}");
+            assert!(key.contains("UTF-8, or convert DER with openssl pkey"), "{key}");
+        }
+    }
+
+    #[test]
+    fn no_certificate_among_several_is_skipped() {
+        for content in [
+            format!("{CERTIFICATE}  {CERTIFICATE}"),
+            format!("{CERTIFICATE}{}", &CERTIFICATE[1..]),
+            format!("{}{CERTIFICATE}", CERTIFICATE.trim_end()),
+            format!("-----BEGIN CERTIFICATE-----\n{CERTIFICATE}"),
+        ] {
+            let [certificates, _] = read_both(content.as_bytes());
+            assert_eq!(certificates, Err(format!("cannot read FILE: {CORRUPT}")), "{content}");
         }
     }
 
@@ -154,16 +150,18 @@ Py1+pN99ExDtfoUbCg==
         let encrypted =
             format!("-----BEGIN ENCRYPTED PRIVATE KEY-----\n{secret}\n-----END ENCRYPTED PRIVATE KEY-----");
         let both = format!("{CERTIFICATE}{KEY}");
-        let half = format!("-----BEGIN CERTIFICATE-----\n{secret}\n{KEY}");
+        let half = format!("{KEY}-----BEGIN CERTIFICATE-----\n{secret}\n");
         for (content, messages) in [
             ("", ["contains no certificate", "contains no private key"]),
             (secret, ["contains no certificate", "contains no private key"]),
             (&half, ["is corrupt or incomplete", ""]),
             (&KEY.replace('M', "*"), ["contains no certificate", "is corrupt or incomplete"]),
             (&KEY.replace("-----END", ""), ["contains no certificate", "is corrupt or incomplete"]),
-            (&both.replace('\n', ""), ["line ends are lost"; 2]),
-            (&both.replace('\n', " "), ["line ends are lost"; 2]),
-            (&both.replace('\n', "\\n"), ["line ends are lost"; 2]),
+            (&both.replace('\n', ""), [CORRUPT; 2]),
+            (&both.replace('\n', " "), [CORRUPT; 2]),
+            (&both.replace('\n', "\\n"), [CORRUPT; 2]),
+            (&format!("\n{both}").replace('\n', "\n    "), [CORRUPT; 2]),
+            (&both.replace("-----\n", "----\n"), [CORRUPT; 2]),
             (&encrypted, ["contains no certificate", "has a password"]),
         ] {
             for (found, message) in read_both(content.as_bytes()).into_iter().zip(messages) {
