@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use rustls::CertificateError;
 use rustls::pki_types::{CertificateDer, UnixTime};
-use webpki::{EndEntityCert, Error, KeyUsage};
+use webpki::EndEntityCert;
+
+use super::identity::parse;
 
 const DAY: u64 = 24 * 3600;
 /// The warnings begin so many days before the end, like the alert in `packaging/monitoring/`.
@@ -26,14 +28,23 @@ impl Validity {
         chain.iter().filter_map(Validity::of).min_by_key(|validity| validity.end)
     }
 
-    fn of(certificate: &CertificateDer<'_>) -> Option<Validity> {
-        let at = |seconds| check_at(certificate, UnixTime::since_unix_epoch(Duration::from_secs(seconds)));
-        let begin = match at(0) {
-            Err(CertificateError::NotValidYetContext { not_before, .. }) => not_before.as_secs(),
-            _ => 0,
-        };
-        let Err(CertificateError::ExpiredContext { not_after, .. }) = at(u64::MAX) else { return None };
-        Some(Validity { begin, end: not_after.as_secs() })
+    /// `None` unless webpki can parse the certificate. An expired CA of X.509 version 1 thus stays usable.
+    pub(super) fn of(certificate: &CertificateDer<'_>) -> Option<Validity> {
+        EndEntityCert::try_from(certificate).ok()?;
+        let parsed = parse(certificate)?;
+        let begin = parsed.validity().not_before.timestamp().try_into().ok()?;
+        let end = parsed.validity().not_after.timestamp().try_into().ok()?;
+        Some(Validity { begin, end })
+    }
+
+    /// Returns the error with which peers refuse the certificate at a time, if they do.
+    pub(super) fn error_at(&self, time: UnixTime) -> Option<CertificateError> {
+        let not_before = UnixTime::since_unix_epoch(Duration::from_secs(self.begin));
+        let not_after = UnixTime::since_unix_epoch(Duration::from_secs(self.end));
+        if time < not_before {
+            return Some(CertificateError::NotValidYetContext { time, not_before });
+        }
+        (time > not_after).then_some(CertificateError::ExpiredContext { time, not_after })
     }
 
     /// Returns a warning if the certificate expires soon.
@@ -44,24 +55,6 @@ impl Validity {
             0 => format!("expires in {} hours", left / 3600),
             days => format!("expires in {days} days"),
         })
-    }
-}
-
-/// Checks whether a certificate is valid at a time. webpki has no function for that, but its errors have the
-/// times.
-///
-/// # Errors
-/// `ExpiredContext` or `NotValidYetContext`.
-pub(super) fn check_at(certificate: &CertificateDer<'_>, time: UnixTime) -> Result<(), CertificateError> {
-    let Ok(certificate) = EndEntityCert::try_from(certificate) else { return Ok(()) };
-    match certificate.verify_for_usage(&[], &[], &[], time, KeyUsage::server_auth(), None, None) {
-        Err(Error::CertExpired { time, not_after }) => {
-            Err(CertificateError::ExpiredContext { time, not_after })
-        }
-        Err(Error::CertNotValidYet { time, not_before }) => {
-            Err(CertificateError::NotValidYetContext { time, not_before })
-        }
-        _ => Ok(()),
     }
 }
 
@@ -92,6 +85,25 @@ FO7+jKNM21FjzE0OjCpm1LfdpqSez1aemwmL
         let validity = Validity { begin: 1_797_912_097, end: 1_806_552_097 };
         assert_eq!(Validity::of_chain(&[other, certificate]), Some(validity));
         assert_eq!(Validity::of_chain(&[]), None);
+    }
+
+    #[test]
+    fn dates_after_2049_have_another_encoding() {
+        let mut params = rcgen::CertificateParams::default();
+        params.not_before = rcgen::date_time_ymd(2049, 12, 31);
+        params.not_after = rcgen::date_time_ymd(2050, 1, 1);
+        let certificate = params.self_signed(&rcgen::KeyPair::generate().unwrap()).unwrap();
+        let end = 2_524_608_000;
+        assert_eq!(Validity::of(certificate.der()), Some(Validity { begin: end - DAY, end }));
+    }
+
+    #[test]
+    fn a_certificate_is_valid_in_its_first_and_last_second() {
+        let validity = Validity { begin: 7, end: 9 };
+        let error_at = |seconds| validity.error_at(UnixTime::since_unix_epoch(Duration::from_secs(seconds)));
+        assert!(matches!(error_at(6), Some(CertificateError::NotValidYetContext { .. })));
+        assert_eq!((error_at(7), error_at(9)), (None, None));
+        assert!(matches!(error_at(10), Some(CertificateError::ExpiredContext { .. })));
     }
 
     #[test]

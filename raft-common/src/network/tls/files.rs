@@ -14,12 +14,12 @@ use rustls::crypto::ring::{self, kx_group};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::ClientCertVerifier;
-use rustls::{CertificateError, ClientConfig, HandshakeKind, RootCertStore, ServerConfig, ServerConnection};
+use rustls::{ClientConfig, HandshakeKind, RootCertStore, ServerConfig, ServerConnection};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
 use super::diagnostics;
-use super::expiry::{self, Validity};
+use super::expiry::Validity;
 use super::identity::{MemberVerifier, covers_host, name_of_node, nodes_in};
 use super::pem::{certificates, private_key};
 use super::server_configs::ServerConfigs;
@@ -405,10 +405,9 @@ impl NodeTlsConfig {
             (RefusedBy::SomePeers, error, cert)
         } else {
             // rustls does not check when a CA expires. Other clients do.
-            let (Validity { end, .. }, file) =
-                self.first_expiry.as_ref().filter(|(first_expiry, _)| first_expiry.end < now.as_secs())?;
-            let not_after = UnixTime::since_unix_epoch(Duration::from_secs(*end));
-            (RefusedBy::SomePeers, CertificateError::ExpiredContext { time: now, not_after }.into(), file)
+            let (validity, file) =
+                self.first_expiry.as_ref().filter(|(first, _)| first.end < now.as_secs())?;
+            (RefusedBy::SomePeers, validity.error_at(now)?.into(), file)
         };
         Some(CertificateProblem::new(refused_by, &error, file, ca))
     }
@@ -470,8 +469,8 @@ pub(super) fn load_node_config(
 /// A client's TLS configuration.
 pub(super) struct ClientTlsConfig {
     pub(super) config: Arc<ClientConfig>,
-    /// The client's certificate, if it has one, and its file.
-    certificate: Option<(CertificateDer<'static>, PathBuf)>,
+    /// The validity of the client's certificate, if it has one, and its file.
+    certificate: Option<(Validity, PathBuf)>,
     /// The file with the CAs.
     pub(super) ca: PathBuf,
 }
@@ -488,7 +487,7 @@ impl ClientTlsConfig {
             None => (config.with_no_client_auth(), None),
             Some((cert, key)) => {
                 let chain = certificates(cert)?;
-                let certificate = Some((chain[0].clone(), cert.clone()));
+                let certificate = Validity::of(&chain[0]).map(|validity| (validity, cert.clone()));
                 let config = config.with_client_auth_cert(chain, private_key(key)?);
                 (config.map_err(|error| unusable(cert, key, &error))?, certificate)
             }
@@ -500,8 +499,8 @@ impl ClientTlsConfig {
 impl ReloadableConfig for ClientTlsConfig {
     /// Only the nodes know which CA they trust.
     fn certificate_problem(&self) -> Option<CertificateProblem> {
-        let (certificate, file) = self.certificate.as_ref()?;
-        let error = expiry::check_at(certificate, UnixTime::now()).err()?.into();
+        let (validity, file) = self.certificate.as_ref()?;
+        let error = validity.error_at(UnixTime::now())?.into();
         Some(CertificateProblem::new(RefusedBy::Everyone, &error, file, &self.ca))
     }
 }

@@ -9,6 +9,8 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
 use webpki::EndEntityCert;
+use x509_parser::certificate::{X509Certificate, X509CertificateParser};
+use x509_parser::nom::Parser as _;
 
 const PREFIX: &str = "urn:raft:node:";
 
@@ -36,25 +38,21 @@ pub(super) fn covers_host(certificate: &CertificateDer<'_>, host: &str) -> bool 
 
 /// Returns the common name (CN) of a certificate's subject, unless it has none or several.
 pub(super) fn common_name(certificate: &CertificateDer<'_>) -> Option<String> {
-    const COMMON_NAME: [u64; 4] = [2, 5, 4, 3];
-    let certificate = EndEntityCert::try_from(certificate).ok()?;
-    // webpki has removed the header of the sequence.
-    let subject = yasna::construct_der(|der| {
-        der.write_sequence(|sequence| sequence.next().write_der(certificate.subject()));
-    });
-    let mut names = Vec::new();
-    let mut read_attribute = |attribute: yasna::BERReader<'_, '_>| {
-        let (kind, value) =
-            attribute.read_sequence(|pair| Ok((pair.next().read_oid()?, pair.next().read_tagged_der()?)))?;
-        if kind.components()[..] == COMMON_NAME {
-            names.push(value.value().to_vec());
-        }
-        Ok(())
-    };
-    yasna::parse_der(&subject, |der| der.read_sequence_of(|set| set.read_set_of(&mut read_attribute)))
-        .ok()?;
-    let [name] = <[_; 1]>::try_from(names).ok()?;
-    String::from_utf8(name).ok()
+    let parsed = parse(certificate)?;
+    // x509-parser stops silently at a malformed part of a name, which another common name may follow.
+    if !parsed.subject().as_raw().ends_with(EndEntityCert::try_from(certificate).ok()?.subject()) {
+        return None;
+    }
+    let names: Vec<_> = parsed.subject().iter_common_name().collect();
+    let [name] = names[..] else { return None };
+    // Unlike `as_str`, this accepts all string types.
+    String::from_utf8(name.as_slice().to_vec()).ok()
+}
+
+/// Parses a certificate, without its extensions.
+pub(super) fn parse<'a>(certificate: &'a CertificateDer<'_>) -> Option<X509Certificate<'a>> {
+    let mut parser = X509CertificateParser::new().with_deep_parse_extensions(false);
+    parser.parse(certificate).ok().map(|(_, parsed)| parsed)
 }
 
 /// Accepts the certificates of members. The caller checks the node id or the host afterwards.
@@ -109,5 +107,57 @@ impl ServerCertVerifier for MemberVerifier {
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
         self.algorithms.supported_schemes()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rcgen::{CertificateParams, DistinguishedName, DnType, DnValue, KeyPair};
+
+    use super::*;
+
+    /// The last byte of the OID of a surname. That of a common name is 3.
+    const SURNAME: u8 = 4;
+
+    fn certificate(subject: &[(DnType, DnValue)]) -> Vec<u8> {
+        let mut params = CertificateParams::default();
+        params.distinguished_name = DistinguishedName::new();
+        for (kind, value) in subject {
+            params.distinguished_name.push(kind.clone(), value.clone());
+        }
+        params.self_signed(&KeyPair::generate().unwrap()).unwrap().der().to_vec()
+    }
+
+    fn name_in(certificate: &[u8]) -> Option<String> {
+        common_name(&CertificateDer::from(certificate))
+    }
+
+    #[test]
+    fn a_common_name_may_have_several_string_types() {
+        for value in [
+            DnValue::Utf8String("app".into()),
+            DnValue::PrintableString("app".try_into().unwrap()),
+            DnValue::Ia5String("app".try_into().unwrap()),
+            DnValue::TeletexString("app".try_into().unwrap()),
+        ] {
+            let subject = [(DnType::OrganizationName, "org".into()), (DnType::CommonName, value)];
+            assert_eq!(name_in(&certificate(&subject)).as_deref(), Some("app"), "{subject:?}");
+        }
+    }
+
+    #[test]
+    fn a_subject_needs_exactly_one_common_name() {
+        assert_eq!(name_in(&certificate(&[])), None);
+        let surname = DnType::CustomDnType(vec![2, 5, 4, SURNAME.into()]);
+        let one = certificate(&[(DnType::CommonName, "app".into()), (surname, "other".into())]);
+        assert_eq!(name_in(&one).as_deref(), Some("app"));
+        // rcgen cannot repeat an attribute. The subject follows the issuer, which is the same.
+        let oid = one.windows(5).rposition(|bytes| bytes == [6, 3, 0x55, 4, SURNAME]).unwrap();
+        let mut two = one;
+        two[oid + 4] = 3;
+        assert_eq!(name_in(&two), None);
+        // The tag of the sequence around the second one.
+        two[oid - 2] = 0;
+        assert_eq!(name_in(&two), None, "the second one is malformed");
     }
 }
