@@ -37,13 +37,12 @@ fn may_be_secret(text: &str) -> bool {
 /// Leaves keys, and tokens that a node has created, out of a message that quotes what somebody typed.
 #[must_use]
 pub fn without_secrets(message: &str) -> String {
-    let mut shown = match message.split_once("-----BEGIN ") {
-        Some((before, key)) => {
-            let after = key.split_once("-----END ").and_then(|(_, end)| end.split_once("-----"));
-            format!("{before}…{}", after.map_or("", |(_, after)| after))
-        }
-        None => message.to_owned(),
-    };
+    let mut parts = message.split("-----BEGIN ");
+    let mut shown = parts.next().unwrap_or_default().to_owned();
+    for key in parts {
+        let after = key.split_once("-----END ").and_then(|(_, end)| end.split_once("-----"));
+        shown.extend(["…", after.map_or("", |(_, after)| after)]);
+    }
     for token in created_tokens(message) {
         shown = shown.replace(token, "…");
     }
@@ -98,6 +97,7 @@ mod tests {
         let typed =
             "unexpected argument '-----BEGIN PRIVATE KEY-----\nMC4C\n-----END PRIVATE KEY-----' found";
         assert_eq!(without_secrets(typed), "unexpected argument '…' found");
+        assert_eq!(without_secrets(&typed.repeat(2)), "unexpected argument '…' found".repeat(2));
         assert_eq!(without_secrets("'-----BEGIN PRIVATE KEY-----\nMC4C'"), "'…", "one that was cut off");
         let token = format!("app.1.{}", URL_SAFE_NO_PAD.encode([0; TOKEN_BYTES]));
         let typed = format!("{token}: no https://{token}@10.0.0.1:12000, and no '{token}'. Not {token}.");
