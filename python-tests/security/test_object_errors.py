@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 from raft_harness import TIMEOUT, eventually
+from raft_harness.ports import free_ports
 from raft_harness.python_binding import solo
 from raft_py import RaftClient, RaftError, RaftNode, replicated
 from raft_py.database import Database
@@ -69,6 +70,17 @@ def test_a_token_with_prefixes_sees_that_an_object_has_halted_but_not_why(tmp_pa
             assert ("halted" in report, SECRET in report) == (True, False), path
         readiness = read(node.address, "/readyz", limited)
         assert ("failed" in readiness, SECRET in readiness) == (True, False)
+
+
+def test_the_metrics_address_does_not_show_why_an_object_has_halted() -> None:
+    address = f"127.0.0.1:{free_ports(1)[0]}"
+    # Without tokens, because client certificates or the address may protect the main port.
+    with solo(state_machine=Payments(), metrics_address=address) as node:
+        with pytest.raises(RaftError):
+            node.propose(SECRET)
+        assert "failed" in read(address, "/readyz", "")
+        for path in ("/health", "/livez", "/readyz", "/metrics"):
+            assert SECRET not in read(address, path, ""), path
 
 
 @pytest.mark.full

@@ -93,6 +93,11 @@ impl Node {
         self.as_caller(Caller::Member)
     }
 
+    /// Returns the node for a caller of the metrics port.
+    pub(crate) fn as_probe(&self) -> AuthorizedNode {
+        self.as_caller(Caller::Probe)
+    }
+
     fn as_caller(&self, caller: Caller) -> AuthorizedNode {
         AuthorizedNode { node: self.clone(), caller }
     }

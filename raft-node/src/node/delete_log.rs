@@ -83,7 +83,7 @@ impl PendingDelete {
         let token = match &self.caller {
             Caller::Owner(owner) => &owner.name,
             Caller::Member => "(root)",
-            Caller::Nobody => "(none)",
+            Caller::Nobody | Caller::Probe => "(none)",
         };
         let revision = revision.0;
         // The keys come last, so that none can be mistaken for an earlier field.

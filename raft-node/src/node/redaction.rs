@@ -59,7 +59,8 @@ impl AuthorizedNode {
     pub(crate) fn sees_object_errors(&self) -> bool {
         match self.caller {
             Caller::Nobody => !self.node.authenticator().needs_token(),
-            _ => self.sees_all_keys(),
+            Caller::Probe => false,
+            Caller::Member | Caller::Owner(_) => self.sees_all_keys(),
         }
     }
 

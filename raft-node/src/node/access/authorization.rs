@@ -14,6 +14,8 @@ pub(crate) enum Caller {
     Member,
     /// An anonymous caller. The cluster rejects the request if tokens are required.
     Nobody,
+    /// An anonymous caller of the metrics port, which checks no client certificate either. It never sees data.
+    Probe,
     /// The owner of a token in the replicated state.
     Owner(Arc<TokenOwner>),
 }
@@ -73,7 +75,7 @@ impl Caller {
             Caller::Owner(owner) => {
                 owner.refused(&format!("is only for {}, and so are the tokens that it manages", owner.keys()))
             }
-            Caller::Member | Caller::Nobody => super::unknown_token(),
+            Caller::Member | Caller::Nobody | Caller::Probe => super::unknown_token(),
         }
     }
 
@@ -81,7 +83,7 @@ impl Caller {
     pub(crate) fn manages(&self, token: &Token) -> bool {
         match self {
             Caller::Owner(owner) => owner.token.covers(token),
-            Caller::Member | Caller::Nobody => true,
+            Caller::Member | Caller::Nobody | Caller::Probe => true,
         }
     }
 
@@ -128,7 +130,7 @@ impl Caller {
     pub(crate) fn sees(&self, key: &[u8]) -> bool {
         match self {
             Caller::Owner(owner) => owner.token.has_key(key),
-            Caller::Member | Caller::Nobody => true,
+            Caller::Member | Caller::Nobody | Caller::Probe => true,
         }
     }
 
@@ -141,7 +143,7 @@ impl Caller {
     pub(crate) fn unauthorized(&self) -> RequestError {
         match self {
             Caller::Owner(_) => super::unknown_token(),
-            Caller::Nobody | Caller::Member => super::no_token(),
+            Caller::Nobody | Caller::Probe | Caller::Member => super::no_token(),
         }
     }
 
@@ -149,7 +151,7 @@ impl Caller {
     pub(crate) fn named(&self) -> Option<access::Caller> {
         match self {
             Caller::Member => Some(access::Caller::Member),
-            Caller::Nobody => None,
+            Caller::Nobody | Caller::Probe => None,
             Caller::Owner(owner) => Some(access::Caller::Token(owner.id)),
         }
     }

@@ -111,7 +111,7 @@ impl Api {
         body: &mut RequestBody,
         connection: &ConnectionState,
     ) -> Response {
-        let node = &self.node.as_root();
+        let node = &self.node.as_probe();
         let call = RequestContext { api: self, node, route, parts, body, connection, named: "" };
         self.finish(Some(route), parts, self.dispatch(call).await, connection)
     }
