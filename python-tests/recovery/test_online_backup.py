@@ -45,7 +45,7 @@ def fetch(node: Node, file: Path, *options: str) -> Backup:
     assert told is not None, done.err
     endpoint, cluster_id, index, state_hash, length = told.groups()
     assert file.stat().st_size == int(length)
-    assert not list(file.parent.glob(f"{file.name}.*.part"))
+    assert not file.with_name(file.name + ".part").exists()
     return Backup(file, endpoint, cluster_id, int(index), state_hash)
 
 

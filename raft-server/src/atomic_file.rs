@@ -2,13 +2,12 @@
 //! otherwise. It has keys and values in it, so only its owner can read it, or its group if the file that it
 //! replaces allowed that.
 
-use std::fs::{self, File, OpenOptions};
-use std::io;
+use std::fs::{self, File, OpenOptions, TryLockError};
+use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
-use raft_platform::fs::{rename, sync_all, sync_parent};
+use raft_platform::fs::{is_same_file, remove_file, rename, sync_all, sync_parent, try_lock};
 use raft_platform::permissions::{keep_permissions, open_private};
-use tempfile::{Builder, TempPath};
 
 use crate::failure::Failure;
 
@@ -16,8 +15,8 @@ use crate::failure::Failure;
 pub(crate) struct AtomicFile {
     /// The open file, to which the caller writes.
     pub(crate) file: File,
-    /// The temporary path, which is deleted on drop. `None` for a device or pipe, which is written directly.
-    temporary: Option<TempPath>,
+    /// The temporary path. `None` for a device or pipe, which is written directly.
+    temporary: Option<PathBuf>,
     path: PathBuf,
 }
 
@@ -25,7 +24,7 @@ impl AtomicFile {
     /// Creates the file.
     ///
     /// # Errors
-    /// When it cannot be created.
+    /// When it cannot be created, or another command is writing it.
     pub(crate) fn create(path: &Path) -> Result<AtomicFile, Failure> {
         let failed = |error: io::Error| Failure::usage(format!("cannot write {}: {error}", path.display()));
         let existing = fs::metadata(path);
@@ -34,13 +33,10 @@ impl AtomicFile {
             return Ok(AtomicFile { file, temporary: None, path: path.to_owned() });
         }
         let path = resolve_symlink(path);
-        let mut prefix = path.file_name().unwrap_or_default().to_owned();
-        prefix.push(".");
-        let directory = path.parent().unwrap_or(&path);
-        // Unlike tempfile's own way to open a file, this makes it private on Windows too.
-        let open = |name: &Path| open_private(OpenOptions::new().create_new(true), name);
-        let created = Builder::new().prefix(&prefix).suffix(".part").make_in(directory, open);
-        let (file, temporary) = created.map_err(failed)?.into_parts();
+        let mut name = path.as_os_str().to_owned();
+        name.push(".part");
+        let temporary = PathBuf::from(name);
+        let file = open_exclusive(&temporary).map_err(failed)?;
         keep_permissions(&file, existing.ok().as_ref());
         Ok(AtomicFile { file, temporary: Some(temporary), path })
     }
@@ -49,13 +45,14 @@ impl AtomicFile {
     ///
     /// # Errors
     /// When the operating system refuses. An existing file with the final name is then unchanged.
-    pub(crate) fn finish(self) -> Result<(), Failure> {
+    pub(crate) fn finish(mut self) -> Result<(), Failure> {
         let Some(temporary) = &self.temporary else { return Ok(()) };
-        // Unlike tempfile's `persist`, `rename` waits for virus scanners on Windows.
         let named = sync_all(&self.file)
             .and_then(|()| rename(temporary, &self.path))
             .and_then(|()| sync_parent(&self.path));
-        named.map_err(|error| Failure::usage(format!("cannot write {}: {error}", self.path.display())))
+        named.map_err(|error| Failure::usage(format!("cannot write {}: {error}", self.path.display())))?;
+        self.temporary = None;
+        Ok(())
     }
 }
 
@@ -67,6 +64,33 @@ fn resolve_symlink(path: &Path) -> PathBuf {
     })
 }
 
+/// Opens an empty file that no other command writes. An interrupted command may have left the file behind.
+fn open_exclusive(path: &Path) -> io::Result<File> {
+    loop {
+        let file = open_private(OpenOptions::new().create(true).truncate(false), path)?;
+        match try_lock(&file) {
+            Err(TryLockError::WouldBlock) => {
+                return Err(io::Error::new(ErrorKind::ResourceBusy, "another command is writing it"));
+            }
+            // Some network file systems have no locks.
+            Ok(()) | Err(TryLockError::Error(_)) => {}
+        }
+        // Another command may just have given this file its final name, or have deleted it.
+        if is_same_file(&file, path).unwrap_or(false) {
+            file.set_len(0)?;
+            return Ok(file);
+        }
+    }
+}
+
+impl Drop for AtomicFile {
+    fn drop(&mut self) {
+        if let Some(temporary) = &self.temporary {
+            let _ = remove_file(temporary);
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use std::fs::Permissions;
@@ -76,36 +100,34 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_complete_file_replaces_the_target_of_a_link() {
+    fn two_commands_do_not_write_one_file() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("backup");
         let link = dir.path().join("latest");
         fs::write(&path, "good").unwrap();
         std::os::unix::fs::symlink("backup", &link).unwrap();
-        let mut first = AtomicFile::create(&path).unwrap();
-        let mut second = AtomicFile::create(&link).unwrap();
-        let mut abandoned = AtomicFile::create(&path).unwrap();
+        let mut first = AtomicFile::create(&path).unwrap_or_else(|_| panic!("nobody writes it"));
+        assert!(AtomicFile::create(&link).is_err());
         first.file.write_all(b"better").unwrap();
-        second.file.write_all(b"best").unwrap();
-        abandoned.file.write_all(b"half").unwrap();
         assert_eq!(fs::read(&path).unwrap(), b"good");
-        first.finish().unwrap();
-        assert_eq!(fs::read(&path).unwrap(), b"better");
-        second.finish().unwrap();
-        drop(abandoned);
+        first.finish().unwrap_or_else(|_| panic!("it is complete"));
+        let mut second = AtomicFile::create(&link).unwrap_or_else(|_| panic!("the first is done"));
+        second.file.write_all(b"best").unwrap();
+        second.finish().unwrap_or_else(|_| panic!("it is complete"));
         assert_eq!(fs::read(&path).unwrap(), b"best");
         assert!(fs::symlink_metadata(&link).unwrap().is_symlink());
         assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 2);
     }
 
     #[test]
-    fn a_file_that_cannot_be_renamed_is_deleted() {
+    fn nothing_is_written_through_a_link_under_its_temporary_name() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("backup");
-        let temporary = AtomicFile::create(&path).unwrap();
-        fs::create_dir(&path).unwrap();
-        assert!(temporary.finish().is_err());
-        assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1);
+        let other = dir.path().join("notes");
+        fs::write(&other, "notes").unwrap();
+        std::os::unix::fs::symlink("notes", dir.path().join("backup.part")).unwrap();
+        assert!(AtomicFile::create(&path).is_err());
+        assert_eq!(fs::read(&other).unwrap(), b"notes");
     }
 
     #[test]
