@@ -9,8 +9,8 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use super::files::TlsError;
 use crate::system::text;
 
-const CORRUPT: &str = "its PEM is corrupt or incomplete: copy the file again, with its line ends and without \
-    indentation";
+const CORRUPT: &str = "its PEM is corrupt or incomplete: each BEGIN and END marker needs a line of its own, \
+    without indentation or tabs. If lines are missing, copy the file again";
 
 /// Reads the certificates in a file. There is at least one.
 ///
@@ -23,8 +23,9 @@ pub fn certificates(file: &Path) -> Result<Vec<CertificateDer<'static>>, TlsErro
     if expected == 0 {
         return Err(missing(file, &text, "certificate", "x509"));
     }
-    let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text.as_bytes()).collect();
-    found.ok().filter(|found| found.len() == expected).ok_or_else(|| unreadable(file, CORRUPT))
+    // Other sections need not be readable, such as a key with a password. This iterator continues after them.
+    let found: Vec<_> = CertificateDer::pem_reader_iter(text.as_bytes()).flatten().collect();
+    if found.len() == expected { Ok(found) } else { Err(unreadable(file, CORRUPT)) }
 }
 
 /// Reads the first private key in a file.
@@ -128,6 +129,17 @@ Py1+pN99ExDtfoUbCg==
             let [certificate, key] = read_both(&content).map(Result::unwrap_err);
             assert!(certificate.contains("UTF-8, or convert DER with openssl x509"), "{certificate}");
             assert!(key.contains("UTF-8, or convert DER with openssl pkey"), "{key}");
+        }
+    }
+
+    #[test]
+    fn a_key_with_a_password_does_not_hide_the_certificates_beside_it() {
+        let headers = "KEY-----\nProc-Type: 4,ENCRYPTED\nDEK-Info: AES-128-CBC,00\n\n";
+        let key = KEY.replace("PRIVATE", "EC PRIVATE").replacen("KEY-----\n", headers, 1);
+        let [expected, _] = read_both(CERTIFICATE.as_bytes());
+        for content in [format!("{key}{CERTIFICATE}"), format!("{CERTIFICATE}{key}")] {
+            let [certificate, _] = read_both(content.as_bytes());
+            assert_eq!(certificate, expected);
         }
     }
 
