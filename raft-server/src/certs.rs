@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use clap::Args;
+use raft_common::system::secrets::shown_path;
 use raft_node::config::{parse_host, split_address};
 use raft_node::core::types::NodeId;
 use raft_node::tls::{certificates, name_of_node, private_key};
@@ -165,7 +166,7 @@ fn place_ca_key(dir: &Path, wanted: Option<&Path>) -> Result<PathBuf, String> {
     let default = dir.join("ca.key");
     let Some(wanted) = wanted else { return Ok(default) };
     if default.exists() && !wanted.exists() {
-        let failed = |error| format!("cannot move {} to {}: {error}", default.display(), wanted.display());
+        let failed = |error| format!("cannot move {} to {}: {error}", default.display(), shown_path(wanted));
         // The paths may be on different file systems.
         write(wanted, &fs::read_to_string(&default).map_err(failed)?, open_private)?;
         fs::remove_file(&default).map_err(failed)?;
@@ -288,7 +289,7 @@ fn write(
             opened.write_all(text.as_bytes())
         })
         .and_then(|()| rename(&new, file));
-    written.map_err(|error| format!("cannot write {}: {error}", file.display()))
+    written.map_err(|error| format!("cannot write {}: {error}", shown_path(file)))
 }
 
 #[cfg(test)]
@@ -338,6 +339,19 @@ mod tests {
         assert_eq!(known_hosts(dir.path(), &b).unwrap(), [""; 0]);
         fs::write(dir.path().join("b.crt"), "lost").unwrap();
         assert!(known_hosts(dir.path(), &b).unwrap_err().contains("b=HOST"));
+    }
+
+    #[test]
+    fn a_key_instead_of_its_path_is_not_shown() {
+        let dir = tempfile::tempdir().unwrap();
+        let nodes = nodes(&["a".to_owned()]).unwrap();
+        let key = "LS0tLS1CRUdJTiBQUklWQVRF".repeat(14);
+        let when_created = make(dir.path(), Path::new(&key), &nodes, 1).unwrap_err();
+        make(dir.path(), &dir.path().join("ca.key"), &nodes, 1).unwrap();
+        let when_moved = place_ca_key(dir.path(), Some(Path::new(&key))).unwrap_err();
+        for message in [when_created, when_moved] {
+            assert!(message.contains("cannot write") && !message.contains("LS0t"), "{message}");
+        }
     }
 
     #[test]
