@@ -16,9 +16,13 @@ pub(crate) fn parse(text: &str) -> Result<PathBuf, String> {
     let path = expand(trim_setting(text))?;
     // Windows ignores spaces at the end, so both can be the same directory.
     if is_used(Path::new(text)) && fs::canonicalize(text).ok() != fs::canonicalize(&path).ok() {
+        let remedy = if is_used(&path) {
+            "move it away, and keep the expanded path, which has data too"
+        } else {
+            "move it to the expanded path, while no node uses it"
+        };
         return Err(format!(
-            "{text:?} means {path:?}, but a file or directory is literally named {text:?}: move it there or \
-             away, while no node uses it"
+            "{text:?} means {path:?}, but a file or directory is literally named {text:?}: {remedy}"
         ));
     }
     Ok(path)
@@ -110,10 +114,10 @@ mod tests {
         fs::create_dir(&literal).unwrap();
         assert_eq!(parse(text).unwrap(), directory.path().join("data"), "it is empty");
         fs::write(literal.join("identity"), "").unwrap();
-        assert!(parse(text).unwrap_err().contains("literally named"));
+        assert!(parse(text).unwrap_err().contains("move it to the expanded path"));
         fs::create_dir(directory.path().join("data")).unwrap();
         fs::write(directory.path().join("data/identity"), "").unwrap();
-        assert!(parse(text).is_err(), "both have data");
+        assert!(parse(text).unwrap_err().contains("move it away"), "both have data");
         fs::remove_dir_all(&literal).unwrap();
         std::os::unix::fs::symlink("data", &literal).unwrap();
         assert_eq!(parse(text).unwrap(), directory.path().join("data"), "both are the same");

@@ -45,7 +45,10 @@ impl Problem {
     /// Stands for a node's response to an HTTP/1 request whose head is too large, which has no body.
     fn head_too_large(endpoint: &Endpoint) -> Problem {
         let address = &endpoint.address;
-        let detail = format!("the URL is too long for {address}: use shorter keys, or raise max-head-bytes");
+        let detail = format!(
+            "the URL or headers are too long for {address} or its proxy: use shorter keys, or raise \
+             max-head-bytes"
+        );
         Problem { code: "too_large".to_owned(), detail, ..Problem::default() }
     }
 

@@ -95,9 +95,8 @@ impl Target<'_> {
     pub(super) async fn bump_revision(&self, revision: u64, mark_compacted: bool) -> Result<(), ImportError> {
         let body = json!({"revision": revision, "mark_compacted": mark_compacted});
         match self.post("/api/bump_revision", &body).await {
-            // A node without this endpoint responds with 404, which is a `BadRequest`.
             Err(Failure {
-                code: FailureCode::Forbidden | FailureCode::BadRequest | FailureCode::Conflict,
+                code: FailureCode::Forbidden | FailureCode::Conflict,
                 message,
                 ..
             }) => Err(ImportError::Refused(format!(

@@ -16,7 +16,11 @@ pub(super) fn read_file(path: &Path, text: &str) -> Result<RawValues, SettingsEr
         let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
         let line = before.matches('\n').count() + 1;
         // The whole error would quote the line, which may contain a token.
-        format!("{file} line {line} is not valid TOML: {}", error.message())
+        let cause = error.message();
+        format!(
+            "{file} line {line} is not valid TOML: {cause}. Write key = \"text\", or single quotes around a \
+             path with backslashes"
+        )
     })?;
     let mut texts = RawValues::new();
     for (key, value) in table {

@@ -106,7 +106,7 @@ fn raft_toml_of_the_working_directory_is_read_and_its_errors_name_it() {
     let file = directory.path().join("raft.toml");
     for (text, word) in [
         ("pears = \"a=h:1\"", "raft.toml: unknown key \"pears\""),
-        ("\nhost = \"127.0.0.1", "raft.toml line 2: "),
+        ("\nhost = \"127.0.0.1", "raft.toml line 2 is not valid TOML: "),
         ("io-threads = \"x\"", "raft.toml: io_threads: "),
     ] {
         fs::write(&file, text).unwrap();

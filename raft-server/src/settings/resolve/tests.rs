@@ -482,7 +482,7 @@ fn a_syntax_error_names_its_line_without_quoting_it() {
     ] {
         let refusal = refusal(&[], &[], &format!("host = 'a'\n{line}\n"));
         assert!(refusal.contains("some.toml line 2 is not valid TOML: "), "{line}: {refusal}");
-        assert!(!refusal.contains("hunter"), "{refusal}");
+        assert!(refusal.contains("key = \"text\"") && !refusal.contains("hunter"), "{refusal}");
     }
 }
 
