@@ -6,7 +6,9 @@ One node runs in the test's process, so that it has both remote and embedded cal
 import asyncio
 import base64
 import json
+import re
 import signal
+import socket
 import struct
 import sys
 import threading
@@ -249,6 +251,24 @@ def test_further_input_neither_ends_a_write_nor_hides_that_its_caller_has_gone(m
             responses = stack.enter_context(connection.makefile("rb")).read()
             assert responses.count(b"HTTP/1.1 200 ") == 2 + further.count(request), responses[:500]
     assert list(node.store()) == ["awaited"]
+
+
+@pytest.mark.full
+def test_the_writes_behind_a_dropped_one_are_dropped_too(make_cluster):
+    node, *others = make_cluster().start()
+    for other in others:
+        other.kill()
+    node.wait_without_leader()
+    head = f"?timeout_ms=60000 HTTP/1.1\r\nhost: {node.address}\r\ncontent-length: 1\r\n\r\n"
+    with node.http.connect() as connection:
+        connection.settimeout(TIMEOUT)
+        connection.sendall(f"PUT /api/raw/first{head}1PUT /api/raw/second{head}1".encode())
+        connection.shutdown(socket.SHUT_WR)
+        for other in others:
+            other.start()
+        with connection.makefile("rb") as responses:
+            assert re.findall(rb"HTTP/1.1 (\d+)", responses.read()) == [b"503"]
+    assert list(node.store()) == []
 
 
 @pytest.mark.full

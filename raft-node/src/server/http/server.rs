@@ -11,7 +11,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use hyper::Request;
 use hyper::body::Incoming;
-use hyper::header::DATE;
+use hyper::header::{CONNECTION, DATE, HeaderValue};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use raft_common::network::sockets;
@@ -34,6 +34,7 @@ use super::timeouts::{
     ConnectionState, ConnectionTimer, FIRST_BYTE_TIMEOUT, SHUTDOWN_GRACE, TimerAction, TrackedSocket,
 };
 use super::{date, http2, protocol_errors, request_limits};
+use crate::api::disconnect::check_client;
 
 /// The size of the read buffer of a connection.
 const READ_BUFFER: usize = 64 << 10;
@@ -314,6 +315,10 @@ async fn serve_http1<H: Handler>(
         let mut response = handler::respond(handler, caller, connection, &mut parts, &mut body).await;
         if keep_alive && let Some(accepted) = Upgrade::accept(handler, &mut parts, &mut response) {
             *upgrade.lock() = Some(accepted);
+        }
+        // The client may have abandoned the requests behind this one too, and no wait would drop those.
+        if response.status().is_server_error() && check_client().is_err() {
+            response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         }
         response.headers_mut().insert(DATE, date::now());
         Ok::<_, Infallible>(response.map(|body| body.responding(responding.upgrade()).sent_on(connection)))

@@ -10,7 +10,7 @@ use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
+use bytes::{BufMut as _, Bytes, BytesMut};
 use hyper::rt::{Read, ReadBufCursor, Write};
 use hyper_util::rt::TokioIo;
 use raft_common::network::tls::Stream;
@@ -35,7 +35,7 @@ const MIN_READ_RATE: usize = 16 << 10;
 /// How long a connection may be idle between requests.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(75);
 /// How much further input is read during a request, to find out whether the client has closed its side.
-const MAX_READ_AHEAD_BYTES: usize = 64 << 10;
+const MAX_READ_AHEAD_BYTES: usize = 16 << 10;
 /// How long requests in flight may take after the server is told to stop.
 pub(crate) const SHUTDOWN_GRACE: Duration = Duration::from_secs(1);
 
@@ -400,7 +400,9 @@ impl TrackedSocket {
     /// is kept for hyper. Peeking cannot tell the two apart, because with TLS the end is a message too.
     fn poll_end_of_input(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         while self.read.len() < MAX_READ_AHEAD_BYTES {
-            match ready!(pin!(self.io.inner_mut().read_buf(&mut self.read)).poll(cx)) {
+            let space = MAX_READ_AHEAD_BYTES - self.read.len();
+            let mut buffer = (&mut self.read).limit(space);
+            match ready!(pin!(self.io.inner_mut().read_buf(&mut buffer)).poll(cx)) {
                 // Hyper may be waiting for this input.
                 Ok(1..) => cx.waker().wake_by_ref(),
                 // Many TLS clients send no close_notify.
