@@ -51,8 +51,8 @@ Examples:
   raft-server import --from-etcd https://etcd:2379 --cacert ca.crt --prefix /service/
 
 Exit codes: 0 success; 2 invalid usage, or etcd or the cluster rejected a request;
-3 etcd or the cluster could not be reached in time, or --follow ended while etcd's
-keys still changed; 130 interrupted before the copy was complete.")]
+3 etcd or the cluster could not be reached in time, or the last check of --follow
+found further changes; 130 interrupted before the copy was complete.")]
 pub(crate) struct ImportArgs {
     /// etcd's endpoints; one reachable member is enough
     #[arg(long, value_name = "HOST:PORT,…")]
