@@ -259,7 +259,8 @@ def test_the_writes_behind_a_dropped_one_are_dropped_too(make_cluster):
     for other in others:
         other.kill()
     node.wait_without_leader()
-    head = f"?timeout_ms=60000 HTTP/1.1\r\nhost: {node.address}\r\ncontent-length: 1\r\n\r\n"
+    head = f"?timeout_ms=60000 HTTP/1.1\r\nhost: {node.address}\r\n"
+    head += "content-type: application/json\r\ncontent-length: 1\r\n\r\n"
     with node.http.connect() as connection:
         connection.settimeout(TIMEOUT)
         connection.sendall(f"PUT /api/raw/first{head}1PUT /api/raw/second{head}1".encode())

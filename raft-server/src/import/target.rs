@@ -95,15 +95,13 @@ impl Target<'_> {
     pub(super) async fn bump_revision(&self, revision: u64, mark_compacted: bool) -> Result<(), ImportError> {
         let body = json!({"revision": revision, "mark_compacted": mark_compacted});
         match self.post("/api/bump_revision", &body).await {
-            Err(Failure {
-                code: FailureCode::Forbidden | FailureCode::Conflict,
-                message,
-                ..
-            }) => Err(ImportError::Refused(format!(
-                "nothing was copied, because the cluster's revision cannot be raised above etcd's \
+            Err(Failure { code: FailureCode::Forbidden | FailureCode::Conflict, message, .. }) => {
+                Err(ImportError::Refused(format!(
+                    "nothing was copied, because the cluster's revision cannot be raised above etcd's \
                      ({message}). That needs the role admin and cluster version 6. If no client has stored a \
                      revision, give --no-revision-bump"
-            ))),
+                )))
+            }
             result => Ok(result?),
         }
     }
