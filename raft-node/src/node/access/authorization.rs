@@ -14,7 +14,7 @@ pub(crate) enum Caller {
     Member,
     /// An anonymous caller. The cluster rejects the request if tokens are required.
     Nobody,
-    /// An anonymous caller of the metrics port, which checks no client certificate either. It never sees data.
+    /// A caller of the metrics port, which checks neither tokens nor certificates. It never sees data.
     Probe,
     /// The owner of a token in the replicated state.
     Owner(Arc<TokenOwner>),
