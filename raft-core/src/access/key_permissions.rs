@@ -146,9 +146,9 @@ mod tests {
             Listing { keys: keys.clone(), descending: false, limit: 1, show: ListingContent::Count };
         vec![
             Query::Get { key: Key::new(key).unwrap() },
-            Query::GetShort { key: Key::new(key).unwrap(), most: 1 },
+            Query::GetShort { key: Key::new(key).unwrap(), max_bytes: 1 },
             Query::List { prefix: key.into(), after: None, limit: 1, values: true },
-            Query::Excerpts { prefix: key.into(), after: None, limit: 1, most: 1 },
+            Query::Excerpts { prefix: key.into(), after: None, limit: 1, max_bytes: 1 },
             Query::Range { listing, revision: None },
             Query::Changes { keys, after: crate::types::LogIndex(1), previous: true },
         ]

@@ -128,7 +128,7 @@ pub enum Query {
         /// The maximum number of keys.
         limit: u32,
         /// The maximum number of bytes of each value.
-        most: u32,
+        max_bytes: u32,
     },
     /// Lists keys that need not be text, with all their properties.
     Range {
@@ -160,7 +160,7 @@ pub enum Query {
         /// The key.
         key: Key,
         /// The maximum length of the value, in bytes.
-        most: u32,
+        max_bytes: u32,
     },
 }
 

@@ -130,7 +130,7 @@ impl Store {
             _ => None,
         });
         let mut credited = BTreeSet::new();
-        for stored in deletes.flatten().take(Self::MOST_DELETED as usize) {
+        for stored in deletes.flatten().take(Self::MAX_DELETED as usize) {
             if growth.keys == 0 && growth.bytes == 0 {
                 break;
             }

@@ -230,12 +230,12 @@ fn a_transaction_that_cannot_run_changes_nothing() {
 #[test]
 fn a_command_deletes_only_so_many_keys() {
     let mut store = store();
-    for index in 0..=Store::MOST_DELETED {
+    for index in 0..=Store::MAX_DELETED {
         let key = Key::new(&format!("{index:06}")).unwrap();
         run(&mut store, index + 1, &Command::Set { key, value: json("1") });
     }
-    let at = Store::MOST_DELETED + 2;
-    let most = Store::MOST_DELETED;
+    let at = Store::MAX_DELETED + 2;
+    let most = Store::MAX_DELETED;
     let result = transact(&mut store, at, vec![], vec![delete(Keys::all())]);
     assert_eq!(result, Answer::Refused(Refusal::TooManyKeys { most }));
     let all_but_first =

@@ -51,7 +51,7 @@ pub(super) enum MissingKey {
 
 impl Store {
     /// The maximum number of keys that one command deletes. More would delay all other requests for too long.
-    pub(crate) const MOST_DELETED: u64 = 100_000;
+    pub(crate) const MAX_DELETED: u64 = 100_000;
 
     /// Checks a transaction, and chooses its operations.
     pub(super) fn begin_transaction(
@@ -373,8 +373,8 @@ fn operations(steps: &[TransactionStep]) -> impl Iterator<Item = &Operation> {
 
 /// Checks how many keys are deleted, and how long the previous values are that are to be returned.
 fn check_sizes(keys: u64, previous: usize) -> Result<(), Refusal> {
-    if keys > Store::MOST_DELETED {
-        return Err(Refusal::TooManyKeys { most: Store::MOST_DELETED });
+    if keys > Store::MAX_DELETED {
+        return Err(Refusal::TooManyKeys { most: Store::MAX_DELETED });
     }
     if previous > Store::PAGE_BYTES {
         return Err(Refusal::AnswerTooLong { most: Store::PAGE_BYTES as u64 });

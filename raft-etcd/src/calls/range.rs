@@ -185,8 +185,8 @@ impl Extend<kv::KeyValue> for ResponseKeys<'_> {
 }
 
 /// A bound of zero is no bound.
-fn is_within(revision: i64, least: i64, max: i64) -> bool {
-    revision >= least && (max == 0 || revision <= max)
+fn is_within(revision: i64, min: i64, max: i64) -> bool {
+    revision >= min && (max == 0 || revision <= max)
 }
 
 fn sort_key(request: &RangeRequest, kv: &KeyValue) -> SortKey {

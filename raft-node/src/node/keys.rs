@@ -82,7 +82,7 @@ impl AuthorizedNode {
         max_bytes: u32,
         options: ReadOptions,
     ) -> Result<ShortRead, RequestError> {
-        match self.query_store(&kv::Query::GetShort { key, most: max_bytes }, options).await? {
+        match self.query_store(&kv::Query::GetShort { key, max_bytes }, options).await? {
             kv::QueryAnswer::Item(item) => Ok(ShortRead::Complete(item)),
             kv::QueryAnswer::Long => Ok(ShortRead::TooLong),
             other => Err(unexpected_response(other)),
@@ -100,10 +100,7 @@ impl AuthorizedNode {
         options: ReadOptions,
     ) -> Result<ExcerptPage, RequestError> {
         let ListRequest { prefix, after, limit, .. } = request;
-        match self
-            .query_store(&kv::Query::Excerpts { prefix, after, limit, most: max_bytes }, options)
-            .await?
-        {
+        match self.query_store(&kv::Query::Excerpts { prefix, after, limit, max_bytes }, options).await? {
             kv::QueryAnswer::Excerpts(page) => Ok(page),
             other => Err(unexpected_response(other)),
         }

@@ -233,9 +233,9 @@ impl<'a> LinkFields<'a> {
     }
 }
 
-fn number(text: &str, least: u64, max: u64) -> Result<u64, String> {
-    let number = text.parse().ok().filter(|number| (least..=max).contains(number));
-    number.ok_or_else(|| invalid_value(&format!("a whole number from {least} to {max}"), text))
+fn number(text: &str, min: u64, max: u64) -> Result<u64, String> {
+    let number = text.parse().ok().filter(|number| (min..=max).contains(number));
+    number.ok_or_else(|| invalid_value(&format!("a whole number from {min} to {max}"), text))
 }
 
 /// Reads milliseconds with up to three decimals.

@@ -27,12 +27,12 @@ pub(super) struct Timestamped<T> {
 pub(super) struct Track<T> {
     pub(super) items: VecDeque<Timestamped<T>>,
     /// How many it keeps before the window's target. It takes at least as many after it.
-    most: usize,
+    capacity: usize,
 }
 
 impl<T> Track<T> {
-    pub(super) fn new(most: usize) -> Track<T> {
-        Track { items: VecDeque::new(), most }
+    pub(super) fn new(capacity: usize) -> Track<T> {
+        Track { items: VecDeque::new(), capacity }
     }
 
     /// Adds a value. If the track is full, the window begins later or ends earlier.
@@ -41,10 +41,10 @@ impl<T> Track<T> {
             return;
         }
         self.items.push_back(Timestamped { at, item });
-        if at <= window.target && self.items.len() > self.most {
+        if at <= window.target && self.items.len() > self.capacity {
             self.items.pop_front();
             window.from = window.from.max(self.items[0].at);
-        } else if self.items.len() > 2 * self.most {
+        } else if self.items.len() > 2 * self.capacity {
             window.until = at;
         }
     }

@@ -108,10 +108,10 @@ impl World {
         (0..count).for_each(|client| self.plan_etcd_turn(client, self.plan.think));
     }
 
-    fn plan_etcd_turn(&mut self, client: usize, (least, max): (u64, u64)) {
+    fn plan_etcd_turn(&mut self, client: usize, (min, max): (u64, u64)) {
         if !self.etcd.clients[client].is_due {
             self.etcd.clients[client].is_due = true;
-            let pause = Duration::from_micros(self.etcd.draw.rng.between(least, max));
+            let pause = Duration::from_micros(self.etcd.draw.rng.between(min, max));
             self.queue.put(self.now + pause, SimEvent::Etcd { client });
         }
     }

@@ -105,14 +105,14 @@ fn changes_that_break_a_rule_change_nothing() {
         name: "long".to_string(),
         token: Token { prefixes: vec![vec![b'x'; length].into()], ..token(2) },
     };
-    assert_eq!(change(&mut guard, 5, &long(Tokens::MOST_PREFIX_BYTES + 1)), TokenChangeResult::Invalid);
+    assert_eq!(change(&mut guard, 5, &long(Tokens::MAX_PREFIX_BYTES + 1)), TokenChangeResult::Invalid);
     let whole = add("b").encode();
     for cut in MAGIC.len()..whole.len() {
         let result = run(&mut guard, 6, &whole.slice(..cut));
         assert_eq!(TokenChangeResult::decode(&result), Some(TokenChangeResult::Invalid), "cut at {cut}");
     }
     assert_eq!(guard.tokens(), &before);
-    assert_eq!(change(&mut guard, 7, &long(Tokens::MOST_PREFIX_BYTES)), TokenChangeResult::Yes);
+    assert_eq!(change(&mut guard, 7, &long(Tokens::MAX_PREFIX_BYTES)), TokenChangeResult::Yes);
     for n in 2..Tokens::MOST {
         assert_eq!(change(&mut guard, 8 + n as u64, &add(n)), TokenChangeResult::Yes);
     }

@@ -152,8 +152,9 @@ fn listing_pages_through_a_prefix_in_order() {
 fn a_value_that_is_too_long_is_not_returned() {
     let mut store = Store::new();
     set(&mut store, 1, "a", "[1,2]");
-    let get =
-        |name, most| QueryAnswer::decode(&store.query(&Query::GetShort { key: key(name), most }.encode()));
+    let get = |name, max_bytes| {
+        QueryAnswer::decode(&store.query(&Query::GetShort { key: key(name), max_bytes }.encode()))
+    };
     assert_eq!(get("a", 4), QueryAnswer::Long);
     assert_eq!(get("b", 4), QueryAnswer::Item(None));
     assert_eq!(get("a", 5), QueryAnswer::decode(&store.query(&Query::Get { key: key("a") }.encode())));
@@ -165,7 +166,7 @@ fn excerpts_hold_the_beginning_of_each_value() {
     set(&mut store, 1, "a", "[1,2]");
     run(&mut store, 2, &Command::Set { key: key("b"), value: Value::Bytes(vec![7; 1 << 20].into()) });
     set(&mut store, 3, "c", "1");
-    let query = Query::Excerpts { prefix: String::new(), after: None, limit: 2, most: 3 };
+    let query = Query::Excerpts { prefix: String::new(), after: None, limit: 2, max_bytes: 3 };
     let result = store.query(&query.encode());
     assert!(result.len() < 100, "{} bytes", result.len());
     let excerpt = |start, length, revision| {

@@ -70,8 +70,8 @@ pub(super) fn schema(ObjectSchema { summary, fields, .. }: &ObjectSchema) -> Val
     schema
 }
 
-fn whole(least: i64, max: u64) -> Value {
-    json!({ "type": ["integer", "null"], "format": "int64", "minimum": least, "maximum": max })
+fn whole(min: i64, max: u64) -> Value {
+    json!({ "type": ["integer", "null"], "format": "int64", "minimum": min, "maximum": max })
 }
 
 fn property(field: &Field) -> Value {

@@ -201,12 +201,12 @@ fn idempotency_headers() -> [Parameter; 3] {
     ]
 }
 
-fn whole_number(least: u64, max: u64) -> ObjectBuilder {
+fn whole_number(min: u64, max: u64) -> ObjectBuilder {
     let format = if i32::try_from(max).is_ok() { KnownFormat::Int32 } else { KnownFormat::Int64 };
     ObjectBuilder::new()
         .schema_type(Type::Integer)
         .format(Some(SchemaFormat::KnownFormat(format)))
-        .minimum(Some(least))
+        .minimum(Some(min))
         .maximum(Some(max))
 }
 
