@@ -149,7 +149,7 @@ impl Drop for ConnectionSlot {
     }
 }
 
-/// Raises the limit on open files as far as allowed. Returns how many connections fit, at most `most`.
+/// Raises the limit on open files as far as allowed. Returns how many connections fit, at most `max`.
 pub(crate) fn limit_within_rlimit(max: usize) -> usize {
     if let Err(error) = raise_open_file_limit() {
         tracing::debug!(%error, "the limit on open files stays as it is");
