@@ -44,8 +44,10 @@ def test_more_watchers_than_allowed_are_refused(make_cluster: MakeCluster) -> No
 def test_a_request_may_be_neither_too_large_nor_too_slow(make_cluster: MakeCluster) -> None:
     limits = ("--max-head-bytes", "4096", "--head-timeout", "300", "--body-timeout", "300")
     node = make_cluster(1, arguments=(*limits, "--max-value-bytes", "100")).start()[0]
+    node.http.close()  # only a connection's first refusal says why
     reply = node.http.set_key("k", 1, {"x": "x" * 4096})
-    assert (reply.status, reply.body) == (431, b"")
+    assert (reply.status, reply.code) == (431, "too_large")
+    assert "4096 bytes (max-head-bytes)" in reply.json()["detail"]
     assert (node.http.set_key("k", "v" * 100).status, node.http.set_key("k", "v" * 98).status) == (413, 200)
     head = "POST /api/set HTTP/1.1\r\nhost: h\r\ncontent-type: application/json\r\n"
     for part, option in ((head, "head-timeout"), (f"{head}content-length: 9\r\n\r\n{{", "body-timeout")):

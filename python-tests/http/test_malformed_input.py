@@ -217,14 +217,6 @@ def test_what_is_not_http(target: Node, data: bytes) -> None:
     answer = send_raw(target, data, close_write=not data.endswith(b"\r\n\r\n"))
     # A client that is still sending when it is rejected may see a reset before the response.
     if answer or len(data) < 1000:
-        assert_invalid_http_refused(answer)
-
-
-def assert_invalid_http_refused(answer: bytes) -> None:
-    """A request that cannot be parsed may get only a status."""
-    if answer.endswith(b"\r\n\r\n"):
-        assert status_of(answer) in (400, 414, 431), answer[:300]
-    else:
         assert_refused(answer)
 
 
@@ -243,8 +235,7 @@ def assert_refused(answer: bytes) -> None:
 def test_random_bytes(target: Node) -> None:
     chance = random.Random(8)
     for _ in range(200):
-        data = chance.randbytes(chance.randrange(1, 5000))
-        assert_invalid_http_refused(send_raw(target, data, close_write=True))
+        assert_refused(send_raw(target, chance.randbytes(chance.randrange(1, 5000)), close_write=True))
 
 
 def stream_head(target: Node, **other: str) -> bytes:

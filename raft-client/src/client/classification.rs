@@ -28,7 +28,7 @@ pub(super) enum AttemptOutcome {
 }
 
 /// A node's `application/problem+json`.
-#[derive(Default, Deserialize)]
+#[derive(Deserialize)]
 struct Problem {
     /// Distinguishes nodes' problems from errors of proxies and other services.
     #[serde(rename = "type")]
@@ -42,16 +42,6 @@ struct Problem {
 }
 
 impl Problem {
-    /// Stands for a node's response to an HTTP/1 request whose head is too large, which has no body.
-    fn head_too_large(endpoint: &Endpoint) -> Problem {
-        let address = &endpoint.address;
-        let detail = format!(
-            "the URL or headers are too long for {address} or its proxy: use shorter keys, or raise \
-             max-head-bytes"
-        );
-        Problem { code: "too_large".to_owned(), detail, ..Problem::default() }
-    }
-
     /// The error of a call that the node at `endpoint` refused.
     fn refusal(self, status: u16, endpoint: &Endpoint) -> ClientError {
         let Problem { code, mut detail, current, .. } = self;
@@ -122,9 +112,6 @@ impl Endpoint {
 }
 
 fn problem(endpoint: &Endpoint, response: &ApiResponse) -> Result<Problem, ClientError> {
-    if matches!(response.status, 414 | 431) && response.body.is_empty() {
-        return Ok(Problem::head_too_large(endpoint));
-    }
     let problem = serde_json::from_slice(&response.body).ok();
     let is_nodes = |problem: &Problem| problem.kind.strip_prefix(PROBLEM_TYPE) == Some(&problem.code);
     let status = response.status;

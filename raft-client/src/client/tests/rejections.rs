@@ -3,17 +3,6 @@
 use super::*;
 
 #[tokio::test]
-async fn a_head_that_is_too_large_has_its_code_without_a_problem_document() {
-    count_only_idle_time();
-    for status in [414, 431] {
-        let server = MockServer::start(move |_, _| Reaction::Respond(status, "", "")).await;
-        let error = client(&[&server.address], 5000).store().get("k").await.unwrap_err();
-        assert_eq!(error.code, FailureCode::TooLarge, "{error}");
-        assert!(error.to_string().contains("max-head-bytes"), "{error}");
-    }
-}
-
-#[tokio::test]
 async fn a_full_store_is_recognized_by_its_reason_and_not_by_its_message() {
     count_only_idle_time();
     for (problem, is_store_full) in [

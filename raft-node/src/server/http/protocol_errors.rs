@@ -1,6 +1,6 @@
-//! Problem documents for requests that are incomplete, arrive too slowly, or exceed a limit.
+//! Problem documents for requests that cannot be parsed, arrive too slowly, or exceed the connection limit.
 //!
-//! hyper itself rejects HTTP/1 requests that it cannot parse, with status 400, 414 or 431 and no body.
+//! hyper answers invalid HTTP with a status only, and does not know about the time limits.
 
 use hyper::StatusCode;
 use raft_common::api::protocol::ErrorCause;
@@ -11,6 +11,22 @@ use super::timeouts::BODY_IDLE_TIMEOUT;
 
 /// hyper's limit, which also applies to HTTP/2.
 pub(super) const MAX_HEADERS: usize = 100;
+
+/// Returns the problem to send instead of hyper's response to an invalid request, which has no body. Returns
+/// `None` for any other response.
+pub(super) fn as_problem(response: &[u8], bounds: &RequestLimits) -> Option<Vec<u8>> {
+    let status = response.strip_prefix(b"HTTP/1.1 ")?.get(..3)?;
+    let status = StatusCode::from_bytes(status).ok().filter(StatusCode::is_client_error)?;
+    if !response.ends_with(b"\r\n\r\n") {
+        return None;
+    }
+    memchr::memmem::find(response, b"\r\ncontent-length: 0\r\n")?;
+    let problem = match status {
+        StatusCode::URI_TOO_LONG | StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE => head_too_large(bounds),
+        _ => return Some(unreadable()),
+    };
+    Some(closing_response(status, &problem))
+}
 
 /// Counts a request whose headers are too large, and returns its error.
 pub(super) fn head_too_large(bounds: &RequestLimits) -> Problem {
@@ -84,4 +100,22 @@ fn closing_response(status: StatusCode, problem: &Problem) -> Vec<u8> {
     .into_bytes();
     response.extend_from_slice(&document);
     response
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_errors_get_a_problem_document() {
+        for other in [&b""[..], b"HTTP/1.1", b"HTTP/1.1 100 Continue\r\n\r\n", b"HTTP/1.1 200 OK\r\n\r\n"] {
+            assert_eq!(as_problem(other, &RequestLimits::default()), None);
+        }
+        let response =
+            as_problem(b"HTTP/1.1 414 URI Too Long\r\ncontent-length: 0\r\n\r\n", &RequestLimits::default())
+                .unwrap();
+        let response = String::from_utf8(response).unwrap();
+        assert!(response.starts_with("HTTP/1.1 414 URI Too Long\r\n"), "{response}");
+        assert!(response.contains("\"status\":414") && response.contains("too_large"), "{response}");
+    }
 }

@@ -349,9 +349,6 @@ async fn serve_http1<H: Handler>(
             Err(Ok(())) => return upgrade.lock().take(),
             Err(Err(error)) => {
                 tracing::trace!(%error, "a connection ended");
-                if error.is_parse_too_large() {
-                    connection.bounds().head.refuse();
-                }
                 if error.is_parse() || error.is_incomplete_message() {
                     reject_if_timed_out(serving.into_parts().map(|parts| parts.io)).await;
                 }

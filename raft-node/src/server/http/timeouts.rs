@@ -18,6 +18,7 @@ use raft_fork::sync::Mutex;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::time::{Instant, Sleep};
 
+use super::protocol_errors;
 use super::request_limits::{RequestLimits, RequestPart};
 use crate::api::disconnect::DisconnectFlag;
 
@@ -346,8 +347,12 @@ pub(crate) struct TrackedSocket {
     /// The input that hyper has not taken yet.
     read: BytesMut,
     connection: Arc<ConnectionState>,
+    /// The rest of the error that replaces hyper's response.
+    refusal: Vec<u8>,
     /// Whether nothing has been written.
     silent: bool,
+    /// Whether the next write begins a response. Otherwise it may be a part of a user's value.
+    begins: bool,
     /// Shared with each response until hyper has taken all of it.
     responding: Arc<()>,
     pub(super) disconnect_flag: DisconnectFlag,
@@ -360,7 +365,9 @@ impl TrackedSocket {
             io,
             read: read.into(),
             connection,
+            refusal: Vec::new(),
             silent: true,
+            begins: true,
             responding: Arc::default(),
             disconnect_flag: DisconnectFlag::default(),
         }
@@ -412,6 +419,19 @@ impl TrackedSocket {
         }
         Poll::Pending
     }
+
+    /// Writes the rest of the error. Reports `bare` bytes as written once it is done, because hyper counts
+    /// its own response.
+    fn poll_refuse(&mut self, cx: &mut Context<'_>, bare: usize) -> Poll<io::Result<usize>> {
+        while !self.refusal.is_empty() {
+            let written = ready!(Pin::new(&mut self.io).poll_write(cx, &self.refusal))?;
+            if written == 0 {
+                return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
+            }
+            self.refusal.drain(..written);
+        }
+        Poll::Ready(Ok(bare))
+    }
 }
 
 impl Read for TrackedSocket {
@@ -435,7 +455,13 @@ impl Read for TrackedSocket {
 impl Write for TrackedSocket {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         self.silent = false;
-        let written = Pin::new(&mut self.io).poll_write(cx, buf);
+        if std::mem::take(&mut self.begins) {
+            self.refusal = protocol_errors::as_problem(buf, &self.connection.bounds).unwrap_or_default();
+        }
+        let written = match self.refusal.is_empty() {
+            true => Pin::new(&mut self.io).poll_write(cx, buf),
+            false => self.poll_refuse(cx, buf.len()),
+        };
         self.connection.on_write(written.is_ready());
         written
     }
@@ -443,11 +469,11 @@ impl Write for TrackedSocket {
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         ready!(Pin::new(&mut self.io).poll_flush(cx))?;
         // Hyper flushes only when its buffer is empty.
-        let is_sent = Arc::strong_count(&self.responding) == 1;
+        self.begins = Arc::strong_count(&self.responding) == 1;
         // Hyper does not read while it waits for the handler, or during a long response such as a watch. It
         // would notice a reset only at its next write.
         let Timestamps { phase, ends_with_input, .. } = *self.connection.state.lock();
-        if is_sent && phase != Phase::Working && !ends_with_input {
+        if self.begins && phase != Phase::Working && !ends_with_input {
             return Poll::Ready(Ok(()));
         }
         let end = self.poll_end_of_input(cx);

@@ -27,8 +27,8 @@ const TOKEN: &str = "token";
     title = "Raft node",
     description = "A key-value store replicated by Raft. Any node accepts any request: a follower \
             forwards writes and linearizable reads to the leader. Errors are `application/problem+json`. On \
-            every path, a method that the path does not have is answered with 405 `method_not_allowed`. \
-            Invalid HTTP gets 400, and a URL or head that is too long 414 or 431, possibly without a body."
+            every path, a malformed request is answered with 400 `bad_request`, a URL or head that is too \
+            long with 414 or 431, and a method that the path does not have with 405 `method_not_allowed`."
 ))]
 struct ApiInfo;
 

@@ -65,8 +65,7 @@ pub(super) fn describe(route: &Route, schemas: &mut Schemas) -> Operation {
     } else if route.id == "open_session" {
         problems.push((422, "`conflict`, where the name was the `Idempotency-Key` of a write".to_owned()));
     }
-    let too_long = "The URL and headers are too long. Over HTTP/1, the response has no body";
-    operation = operation.response("431", ResponseBuilder::new().description(too_long));
+    problems.push((431, "`too_large`, where the URL and headers are too long".to_owned()));
     let problem = openapi::Content::new(Some(refer::<schemas::Problem>(schemas)));
     for (status, description) in problems {
         let response = ResponseBuilder::new().description(description).content(PROBLEM_JSON, problem.clone());

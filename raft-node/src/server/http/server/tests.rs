@@ -30,6 +30,10 @@ struct Echo {
 
 /// The size of the response to `/large`.
 const LARGE: usize = 64 << 20;
+/// Looks like a response of hyper to an invalid request. Parts of a body begin and end with it, because their
+/// length is a power of two too.
+const ERROR: &str = "HTTP/1.1 400 Bad Request\r\ncontent-length: 0\r\ndate: 123456789\r\n\r\n";
+const _: () = assert!(ERROR.len().is_power_of_two());
 /// The largest head by default.
 const HEAD: usize = 32 << 10;
 
@@ -67,6 +71,10 @@ impl Handler for Echo {
                 let mut response = response::json("");
                 *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
                 return response;
+            }
+            "/errors" => {
+                let before = parts.uri.query().unwrap_or_default().len();
+                return response::json(" ".repeat(before) + &ERROR.repeat(LARGE / 16 / ERROR.len()));
             }
             _ => {}
         }
@@ -205,6 +213,20 @@ async fn a_connection_to_a_dead_host_is_closed() {
 }
 
 #[tokio::test]
+/// The operating system takes a large response in parts, which can begin anywhere.
+async fn text_that_looks_like_an_error_stays_as_it_is() {
+    let server = start(10).await;
+    for before in 0..ERROR.len() {
+        let get =
+            format!("GET /errors?{} HTTP/1.1\r\nHost: h\r\nConnection: close\r\n\r\n", "a".repeat(before));
+        let mut response = Vec::new();
+        server.send(&get).await.read_to_end(&mut response).await.unwrap();
+        let expected = LARGE / 16 / ERROR.len();
+        assert_eq!(memchr::memmem::find_iter(&response, ERROR).count(), expected, "after {before}");
+    }
+}
+
+#[tokio::test]
 async fn a_body_may_come_after_its_head() {
     let server = start(10).await;
     let mut stream = server.send("POST / HTTP/1.1\r\nHost: h\r\nContent-Length: 8\r\n\r\n").await;
@@ -230,44 +252,43 @@ async fn problem(stream: &mut TcpStream) -> (u16, String, String) {
     (status, text("code"), text("detail"))
 }
 
-/// Reads until the server closes the connection. Returns the status of a response without a body.
-async fn bare_status(stream: &mut TcpStream) -> u16 {
-    let mut response = Vec::new();
-    let _ = stream.read_to_end(&mut response).await;
-    let response = String::from_utf8(response).unwrap();
-    assert!(response.contains("content-length: 0\r\n") && response.ends_with("\r\n\r\n"), "{response}");
-    response["HTTP/1.1 ".len()..][..3].parse().unwrap()
-}
-
 #[tokio::test]
-async fn invalid_http_is_refused() {
+async fn invalid_http_is_refused_with_a_reason() {
     let server = start(10).await;
     let path = format!("GET /{} HTTP/1.1\r\nHost: h\r\n\r\n", "a".repeat(HEAD));
     let header = format!("GET / HTTP/1.1\r\na: {}\r\n\r\n", "a".repeat(HEAD));
     let headers = format!("GET / HTTP/1.1\r\n{}\r\n", "a: b\r\n".repeat(200));
     let minus_one = format!("POST / HTTP/1.1\r\nHost: h\r\nContent-Length: {}\r\n\r\n", u64::MAX);
     let garbage = "\0\u{1}\u{16}\u{3}\u{1}\r\n\r\n";
-    for (bad, status) in [
-        (minus_one.as_str(), 431),
-        (garbage, 400),
-        ("HELLO\r\n\r\n", 400),
-        ("GET / HTTP/9.9\r\n\r\n", 400),
-        ("GET / HTTP/1.1\r\nno colon\r\n\r\n", 400),
-        ("GET / HTTP/1.1\r\nContent-Length: 1\r\nContent-Length: 2\r\n\r\nab", 400),
-        (&path, 431),
-        (&header, 431),
-        (&headers, 431),
+    for (bad, status, code, word) in [
+        (minus_one.as_str(), 431, "too_large", "too large"),
+        (garbage, 400, "bad_request", "HTTP/1.1"),
+        ("HELLO\r\n\r\n", 400, "bad_request", "HTTP/1.1"),
+        ("GET / HTTP/9.9\r\n\r\n", 400, "bad_request", "HTTP/1.1"),
+        ("GET / HTTP/1.1\r\nno colon\r\n\r\n", 400, "bad_request", "HTTP/1.1"),
+        (
+            "GET / HTTP/1.1\r\nContent-Length: 1\r\nContent-Length: 2\r\n\r\nab",
+            400,
+            "bad_request",
+            "HTTP/1.1",
+        ),
+        (&path, 431, "too_large", "32768 bytes"),
+        (&header, 431, "too_large", "32768 bytes"),
+        (&headers, 431, "too_large", "100 headers"),
     ] {
-        assert_eq!(bare_status(&mut server.send(bad).await).await, status, "{bad:.40}");
+        let (got, got_code, detail) = problem(&mut server.send(bad).await).await;
+        assert_eq!((got, got_code.as_str()), (status, code), "{bad:.40}");
+        assert!(detail.contains(word), "{bad:.40}: {detail}");
     }
     let mut stream = server.send("GET / HTTP/1.1\r\nHo").await;
     stream.shutdown().await.unwrap();
     assert_eq!(problem(&mut stream).await.0, 400, "half a head and no more");
-    for (bad, status) in [("HELLO\r\n\r\n", 400), (&header, 431)] {
+    for (bad, status, code) in [("HELLO\r\n\r\n", 400, "bad_request"), (&header, 431, "too_large")] {
         let mut stream = server.send(GET).await;
         assert!(read_until(&mut stream, "\r\n\r\n").await.starts_with("HTTP/1.1 200"));
         stream.write_all(bad.as_bytes()).await.unwrap();
-        assert_eq!(bare_status(&mut stream).await, status, "a later one too");
+        let (got, got_code, _) = problem(&mut stream).await;
+        assert_eq!((got, got_code.as_str()), (status, code), "a later one too");
     }
 }
 
@@ -471,7 +492,9 @@ async fn the_head_may_be_as_large_as_the_limit_says() {
         let mut stream = server.send(&head(max)).await;
         assert!(read_until(&mut stream, "\r\n\r\n").await.starts_with("HTTP/1.1 200"), "{max}");
         assert_eq!((head_bound.max(), head_bound.peak(), head_bound.refused()), (max as u64, max as u64, 0));
-        assert_eq!(bare_status(&mut server.send(&head(max + 1)).await).await, 431);
+        let (status, code, detail) = problem(&mut server.send(&head(max + 1)).await).await;
+        assert_eq!((status, code.as_str()), (431, "too_large"));
+        assert!(detail.contains(&format!("{max} bytes (max-head-bytes)")), "{detail}");
         assert_eq!(head_bound.refused(), 1);
     }
 }
