@@ -33,6 +33,7 @@ __all__ = [
     "before_fork",
     "decode",
     "decode_batch",
+    "decode_text",
     "deep_copy",
     "encode",
     "encode_batch",
