@@ -3,6 +3,7 @@ keep all guarantees."""
 
 import asyncio
 import random
+import threading
 from collections import Counter
 from concurrent import futures
 from types import SimpleNamespace
@@ -80,14 +81,27 @@ async def until_queued(node, length):
 
 
 def has_waiters(store):
-    return any(backend is store._backend for backend, _, _ in list(shared_queue._queues))
+    return any(backend is store._backend for backend, *_ in list(shared_queue._queues))
 
 
-def stall_waiter(loop, client):
-    """Runs the loop until a task of it waits for the lock."""
-    task = loop.create_task(AsyncLock(client, "q", TTL).acquire())
-    eventually(lambda: loop.run_until_complete(asyncio.sleep(0)) or has_waiters(client), "it waits")
-    return task
+@pytest.fixture
+def stall_thread(client, pool, monkeypatch):
+    """Returns a function that adds a waiter, which stalls once the gate has admitted it."""
+    stalled, resume = threading.Event(), threading.Event()
+
+    async def stall(*_):
+        stalled.set()
+        resume.wait()
+        return 0
+
+    def start():
+        with monkeypatch.context() as patch:
+            patch.setattr(recipe_algorithms, "_wait_for_permit", stall)
+            pool.submit(Lock(client, "q", TTL).acquire)
+            assert stalled.wait(TIMEOUT)
+
+    yield start
+    resume.set()
 
 
 def add_contender(node):
@@ -350,12 +364,47 @@ def test_a_release_interrupts_a_sleeping_waiter(node, client, pool, monkeypatch)
 
 @pytest.mark.full
 @pytest.mark.usefixtures("narrow_gates")
-def test_a_sleeping_waiter_passes_a_stalled_one_whose_key_is_gone(node, client, pool, monkeypatch):
+def test_a_sleeping_waiter_passes_a_stalled_one_whose_key_is_gone(node, client, pool, monkeypatch, stall_thread):
     monkeypatch.setattr(recipe_algorithms, "_POLL_INTERVAL", 1)
+    lock = Lock(client, "q", TTL)
+    with Lock(node, "q", TTL):
+        (holder,) = node.keys()
+        stall_thread()
+        (key,) = set(node.keys()) - {holder}
+        waiting = pool.submit(lock.acquire)
+        queued(node, 3)
+        node.delete(key)
+    assert waiting.result(TIMEOUT)
+    lock.release()
+
+
+@pytest.mark.full
+@pytest.mark.usefixtures("narrow_gates")
+def test_only_the_first_waiter_behind_a_stalled_one_waits_for_its_poll(node, client, pool, stall_thread):
+    def contend(ttl):
+        with Lock(client, "q", ttl):
+            return True
+
+    with Lock(node, "q", TTL):
+        (holder,) = node.keys()
+        stall_thread()
+        (key,) = set(node.keys()) - {holder}
+        waits = []
+        for ttl in (SHORT_TTL, TTL):
+            waits.append(pool.submit(contend, ttl))
+            queued(node, 2 + len(waits))
+        node.delete(key)
+    assert all(wait.result(TIMEOUT) for wait in waits)
+
+
+@pytest.mark.full
+@pytest.mark.usefixtures("narrow_gates")
+def test_a_task_of_a_blocked_loop_does_not_delay_a_thread(node, client, pool):
     loop, lock = asyncio.new_event_loop(), Lock(client, "q", TTL)
     with Lock(node, "q", TTL):
         (holder,) = node.keys()
-        stalled = stall_waiter(loop, client)
+        stalled = loop.create_task(AsyncLock(client, "q", TTL).acquire())
+        eventually(lambda: loop.run_until_complete(asyncio.sleep(0)) or has_waiters(client), "the task waits")
         (key,) = set(node.keys()) - {holder}
         waiting = pool.submit(lock.acquire)
         queued(node, 3)
@@ -365,29 +414,6 @@ def test_a_sleeping_waiter_passes_a_stalled_one_whose_key_is_gone(node, client, 
     loop.run_until_complete(asyncio.wait({stalled}))
     loop.close()
     lock.release()
-
-
-@pytest.mark.full
-@pytest.mark.usefixtures("narrow_gates")
-def test_only_the_first_waiter_behind_a_stalled_one_waits_for_its_poll(node, client, pool):
-    def contend(ttl):
-        with Lock(client, "q", ttl):
-            return True
-
-    loop = asyncio.new_event_loop()
-    with Lock(node, "q", TTL):
-        (holder,) = node.keys()
-        stalled = stall_waiter(loop, client)
-        (key,) = set(node.keys()) - {holder}
-        waits = []
-        for ttl in (SHORT_TTL, TTL):
-            waits.append(pool.submit(contend, ttl))
-            queued(node, 2 + len(waits))
-        node.delete(key)
-    assert all(wait.result(TIMEOUT) for wait in waits)
-    stalled.cancel()
-    loop.run_until_complete(asyncio.wait({stalled}))
-    loop.close()
 
 
 @pytest.mark.full

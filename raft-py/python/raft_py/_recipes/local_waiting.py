@@ -102,10 +102,6 @@ class TaskAlarm(Alarm):
             timer.cancel()
         self._woken.clear()
 
-    def is_abandoned(self) -> bool:
-        """That includes the tasks of a closed loop."""
-        return super().is_abandoned() or self._loop.is_closed()
-
 
 class Place(NamedTuple):
     """A waiter at a gate. No two have the same `order` and `key`."""

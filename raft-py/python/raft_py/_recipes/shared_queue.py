@@ -11,7 +11,7 @@ from bisect import bisect_left
 from collections.abc import Iterable
 from typing import NamedTuple
 
-from raft_py._kv.backend import Backend
+from raft_py._kv.recipe_io import RecipeIo
 from raft_py._recipes.local_waiting import Gate
 
 # How many contenders a waiter reads at once, beyond its `permits`.
@@ -78,6 +78,9 @@ def _position(known: list[Contender], contender: Contender) -> int | None:
 _queues: weakref.WeakValueDictionary[object, SharedQueue] = weakref.WeakValueDictionary()
 
 
-def shared_queue(backend: Backend, prefix: str, permits: int) -> SharedQueue:
-    """Returns what the waiters with the same client, name and number of permits share."""
-    return _queues.setdefault((backend, prefix, permits), SharedQueue(permits))
+def shared_queue(io: RecipeIo, prefix: str, permits: int) -> SharedQueue:
+    """Returns what the waiters with the same client, event loop, name and number of permits share.
+
+    The tasks of a blocked or closed loop stay at their gate, so no other waiter may sleep behind them.
+    """
+    return _queues.setdefault((io.backend, io.event_loop(), prefix, permits), SharedQueue(permits))
