@@ -2,8 +2,10 @@
 
 import json
 import threading
+from dataclasses import dataclass
 
 import pytest
+from raft_harness.python_binding import solo
 from raft_py import replicated
 from raft_py._objects.machine_host import MachineHost
 from raft_py.batteries import ReplPriorityQueue, ReplQueue, ReplSet
@@ -43,6 +45,37 @@ def test_changed_attributes_are_restored_and_the_others_stay_with_the_process(ba
     second.restore(first.snapshot())
     it = second.machine
     assert (len(it), it.last, it.latest, it.limit, it.listeners) == (1, 1, [1], 20, [repr])
+
+
+def test_what_a_process_sets_before_the_start_stays_with_it(tmp_path):
+    for worker in ("first", "second"):
+        it = tickets(ReplQueue).machine
+        node = solo(data_dir=tmp_path, shared={"tickets": it})
+        it.worker = worker
+        with node:
+            it.issue()
+            node.snapshot()
+    assert (it.worker, it.last) == ("second", 2)
+
+
+def test_an_attribute_that_a_thread_changes_meanwhile_does_not_fail_a_restore():
+    @dataclass
+    class Entry:
+        number: int
+
+        def __getattribute__(self, name):
+            if name == "number":  # The encoder reads it.
+                it.memo[len(it.memo)] = None
+            return super().__getattribute__(name)
+
+    class Cached(ReplSet):
+        types = (Entry,)
+
+    host = MachineHost(it := Cached())
+    before = host.snapshot()
+    it.memo = {"a": Entry(1), "b": None}
+    host.restore(before)
+    assert "a" in it.memo
 
 
 def test_a_restore_undoes_later_changes():

@@ -9,6 +9,7 @@ import pytest
 from raft_py import replicated
 from raft_py._objects.codec import Codec
 from raft_py._objects.machine_host import MachineHost
+from raft_py._objects.undeclared_attributes import Layout
 from raft_py.batteries import ReplQueue
 
 
@@ -28,7 +29,7 @@ class Shop:
         self.orders.clear()
 
 
-@dataclass(frozen=True)
+@dataclass(unsafe_hash=True)
 class Tag:
     name: str
 
@@ -72,6 +73,37 @@ def test_a_record_in_one_is_saved_although_it_has_a_cache_and_occurs_twice():
     gift = order(2, paid=True, pattern=re.compile("a"))
     (found,) = restored(order(1, gifts=[gift, gift]))
     assert [undeclared(it) for it in found.gifts] == [{"paid": True}] * 2
+
+
+@dataclass(frozen=True)
+class Seat:
+    row: str
+
+
+def test_a_frozen_record_keeps_none():
+    """The hash of a string differs in the next process."""
+    object.__setattr__(seat := Seat("a"), "cached_hash", hash(seat))
+    assert vars(*restored(seat)) == {"row": "a"}
+
+
+@pytest.mark.parametrize("kind", [list, deque, dict])
+@pytest.mark.parametrize("is_shared", [False, True])
+def test_a_thread_may_empty_a_cache_during_a_snapshot(kind, is_shared, monkeypatch):
+    owner, arrange = order(1), Layout.arrange
+    entry = order(2, owner=owner)
+    owner.cache = {0: entry} if kind is dict else kind([entry])
+    if is_shared:
+        entry.parts.append(owner)
+
+    def arrange_and_empty(*arguments):
+        table = arrange(*arguments)
+        owner.cache.clear()
+        entry.parts = None
+        return table
+
+    monkeypatch.setattr(Layout, "arrange", arrange_and_empty)
+    (found,) = restored(owner)
+    assert found.cache[0].owner is found
 
 
 def test_a_snapshot_has_no_digest_while_it_contains_one():

@@ -1,7 +1,7 @@
 """The attributes that a subclass adds to a battery whose own `snapshot` has only the items.
 
 Released programs keep settings, locks and callbacks there. So a snapshot gets only the supported values that
-have changed since `__init__`, and a restore leaves all others alone.
+have changed since the first start, and a restore leaves all others alone.
 """
 
 from __future__ import annotations
@@ -19,7 +19,11 @@ class AddedAttributes:
     def __init__(self, part: Any, codec: Codec) -> None:
         self._part = part
         self._codec = codec
-        kind: Any = type(part)
+        self.take_as_initial()
+
+    def take_as_initial(self) -> None:
+        """Lets the current values stay with the process, unless they change later."""
+        kind: Any = type(self._part)
         self._ignored = {*traits_of(kind).own_attributes, *cached_properties(kind)}
         self._initial = self._encoded()
         self._ignored |= {name for name, it in self._initial.items() if it is None}

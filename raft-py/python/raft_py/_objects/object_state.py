@@ -67,6 +67,11 @@ class ObjectState:
         """The extras that were last found to be of an unsupported type."""
         self._unsupported_at_first = {name for name, it in self._extras().items() if not codec.try_encode(it)}
 
+    def note_first_start(self) -> None:
+        """No command has run yet, so the process itself has set what a battery's subclass has by now."""
+        if self._added:
+            self._added.take_as_initial()
+
     def _attributes(self) -> dict[str, Any]:
         return {} if self._has_snapshot else getattr(self._part, "__dict__", {})
 

@@ -64,6 +64,11 @@ class Snapshots:
         Replicas with that release would differ from it, and programs keep caches there."""
         return self._uncompared if self._is_compared else []
 
+    def note_first_start(self) -> None:
+        """As `ObjectState.note_first_start`."""
+        for state in self._states.values():
+            state.note_first_start()
+
     def guard_defaultdicts(self, unshared: Callable[[], Container[int]] = tuple) -> None:
         """Keeps reads from inserting keys."""
         for state in self._states.values():

@@ -5,6 +5,9 @@ references to parents, neighbours and shared containers, which JSON would copy w
 contains only simple values, and shallow ones that nothing else has referred to. Every other value is in a
 table, with None in place of each part that the snapshot already has. Links, which are pairs of paths as in
 `shared_references.py`, put those parts and the table's values into their places.
+
+Readers on other threads may change a cache during a snapshot. So the snapshot gets copies, in which each link's
+path stays valid.
 """
 
 from __future__ import annotations
@@ -12,7 +15,7 @@ from __future__ import annotations
 import math
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, is_dataclass
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from enum import Enum
@@ -149,7 +152,7 @@ class Layout:
             repeats = self._repeats
             abridged = self._abridge(value, target)
             if self._repeats == repeats and not is_copied and len(ancestry) + height <= _MAX_INLINE_DEPTH:
-                self.inline.setdefault(id(record), {})[name] = value
+                self.inline.setdefault(id(record), {})[name] = abridged
                 target.parent, target.step = place.parent, name
                 return
             if place.has_path:
@@ -158,16 +161,19 @@ class Layout:
             self._links.append((place, target))
 
     def _abridge(self, value: Any, place: _Place) -> Any:
-        """Places a value's parts. Returns it without those that have a place already."""
+        """Places a value's parts. Returns a copy without those that have a place already."""
         if (first := self._visit(value, place)) is not None:
             if not place.has_path:
                 return value
             self._links.append((place, first))
             return None
+        if isinstance(value, (dict, list, set, deque)) and not is_dataclass(value):
+            value = value.copy()
         changes = {}
         for step, part in self._parts(value):
-            if not is_simple(part) and (abridged := self._abridge(part, _Place(place, step))) is not part:
-                changes[step] = abridged
+            if not is_simple(part):
+                changes[step] = self._abridge(part, _Place(place, step))
+        changes.pop(_NO_STEP, None)
         if not changes:
             return value
         is_builtin = type(value) in (dict, list, tuple)
