@@ -1,6 +1,7 @@
 """Models round-trip or are refused, and `model=` works wherever values are returned."""
 
 import asyncio
+import random
 from collections.abc import Iterator
 from dataclasses import dataclass, make_dataclass
 from datetime import UTC, date, datetime
@@ -201,6 +202,26 @@ def test_a_dataclass_that_changes_at_each_read_is_refused(node: RaftNode, value:
 def test_a_dataclass_can_normalize_its_fields(node: RaftNode) -> None:
     node["it"] = {"email": "Ann@example.com", "tags": [2, 1]}
     assert vars(node.get("it", model=Normalized)) == {"email": "ann@example.com", "tags": [1, 2]}
+
+
+@dataclass
+class Unordered:
+    members: list[int]
+    weights: dict[str, float]
+
+    def __post_init__(self) -> None:
+        self.members = list(set(self.members))
+        total = sum(self.weights.values())
+        self.weights = {name: weight / total for name, weight in self.weights.items()}
+
+
+def test_a_dataclass_can_reorder_and_round_its_fields(node: RaftNode) -> None:
+    numbers = random.Random(1)
+    for _ in range(50):
+        written = Unordered(numbers.sample(range(1000), 4), {name: numbers.random() for name in "abcde"})
+        node["it"] = written
+        found = node.get("it", model=Unordered)
+        assert (set(found.members), found.weights) == (set(written.members), pytest.approx(written.weights))
 
 
 def test_an_annotation_is_resolved_once_its_module_defines_the_name(node: RaftNode, monkeypatch: Any) -> None:
