@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 from raft_harness import TIMEOUT
 from raft_harness.python_binding import solo
+from raft_py._recipes import queue_requests
 from raft_py import (
     AsyncQueue,
     BadRequestError,
@@ -154,6 +155,21 @@ def test_failed_jobs_are_retried_and_discarded_in_batches(node: RaftNode) -> Non
 def test_a_batch_of_failed_jobs_has_at_most_a_mebibyte(node: RaftNode) -> None:
     store_failed(node, ["é" * 200_000] * 5)
     assert with_writes(node, Queue(node, "jobs").retry_failed) == (5, 3)
+
+
+@pytest.mark.full
+def test_a_full_batch_of_failed_jobs_fits_the_default_limit_of_nginx(node: RaftNode, monkeypatch) -> None:
+    sizes, count_successes = [], queue_requests.count_successes
+
+    def measure(batch):
+        request = count_successes(batch)
+        sizes.append(len(request.body.encode()))
+        return request
+
+    monkeypatch.setattr(queue_requests, "count_successes", measure)
+    store_failed(node, ["x" * 2500] * 450)
+    assert Queue(node, "jobs").retry_failed() == 450
+    assert max(sizes) <= 1 << 20
 
 
 @pytest.mark.parametrize("call", [Queue.retry_failed, Queue.discard_all_failed])

@@ -30,8 +30,9 @@ pub const ID_DIGITS: usize = 20;
 pub const ID_START: &str = "0000";
 /// The most failed jobs that one write retries or discards.
 pub const FAILED_JOBS_PER_WRITE: usize = 500;
-/// The most bytes of such a write, unless it has only one job.
-pub const FAILED_BYTES_PER_WRITE: usize = 1 << 20;
+/// The most bytes of the jobs in such a write, unless it has only one. The whole request then fits nginx's
+/// default limit of 1 MiB.
+pub const FAILED_BYTES_PER_WRITE: usize = 1_000_000;
 
 /// Whether the rest of a key in [`FAILED`] is the ID of a job. A queue that is named `NAME/failed` also has
 /// its keys there.
