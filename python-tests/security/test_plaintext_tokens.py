@@ -89,7 +89,7 @@ def test_a_node_that_requires_tls_gets_no_token(command: str) -> None:
         done = run(address, command)
     assert done.code != 0
     assert "RAFT_TLS_CA" in done.out + done.err
-    assert set(seen) == {("/livez", None)}
+    assert set(seen) == {("/api/", None)}
 
 
 @pytest.mark.parametrize("closes", [False, True])
@@ -98,13 +98,13 @@ def test_a_node_that_requires_tls_gets_no_token(command: str) -> None:
 def test_after_any_other_response_the_token_is_sent(closes: bool) -> None:
     with serve(404, NOT_SET, closes=closes) as (address, seen):
         run(address, "client get k")
-    assert seen == [("/livez", None), ("/api/raw/k", f"Bearer {TOKEN}")]
+    assert seen == [("/api/", None), ("/api/raw/k", f"Bearer {TOKEN}")]
 
 
 @pytest.mark.full
 @pytest.mark.usefixtures("network")
-def test_after_a_close_the_check_is_repeated_in_the_api() -> None:
-    checks = [("/livez", None), ("/api/", None)]
+def test_the_check_needs_a_response_only_within_the_api() -> None:
+    checks = [("/api/", None)]
     with serve(404, NOT_SET, closes=False, prefix="/api/") as (address, seen):
         run(address, "client get k")
     assert seen == [*checks, ("/api/raw/k", f"Bearer {TOKEN}")]
@@ -145,5 +145,5 @@ def test_a_node_without_free_connections_still_asks_for_tls(make_cluster) -> Non
         watch.sendall(b"GET /api/watch HTTP/1.1\r\nhost: localhost\r\n\r\n")
         assert watch.recv(65536).startswith(b"HTTP/1.1 200")
         with socket.create_connection((node.host, node.port), TIMEOUT) as plain, plain.makefile("rb") as file:
-            plain.sendall(b"GET /livez HTTP/1.1\r\nhost: localhost\r\n\r\n")
+            plain.sendall(b"GET /api/ HTTP/1.1\r\nhost: localhost\r\n\r\n")
             assert b"speaks TLS only" in file.read()

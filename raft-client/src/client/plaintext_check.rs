@@ -13,7 +13,7 @@ use hyper::client::conn::http1;
 use hyper::header::{CONNECTION, HOST};
 use hyper_util::rt::TokioIo;
 use raft_common::api::http::ApiResponse;
-use raft_common::api::protocol::{ErrorCause, LIVENESS_PATH};
+use raft_common::api::protocol::ErrorCause;
 use raft_common::network::tls::Stream;
 use raft_fork::sync::Mutex;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -59,7 +59,7 @@ impl Endpoint {
         if peer.ip().to_canonical().is_loopback() || self.checked.0.lock().contains(&peer) {
             return Ok(stream);
         }
-        let request = Box::pin(timeout_at(deadline, self.request_any_response(&mut stream, peer, deadline)));
+        let request = Box::pin(timeout_at(deadline, self.request_without_token(&mut stream, deadline)));
         let result =
             with_stall_callback(request, pin!(sleep(STALL_TIMEOUT)), || self.avoid(Some(peer))).await;
         let Ok(result) = result else {
@@ -79,34 +79,17 @@ impl Endpoint {
         self.stream_to(&[peer], deadline).await.map_err(TransportError::NotSent)
     }
 
-    /// A proxy may close the connection for paths outside the API. That proves nothing, because an overloaded
-    /// node with TLS closes it too. So this asks again, and replaces `stream`.
-    async fn request_any_response(
-        &self,
-        stream: &mut Stream,
-        peer: SocketAddr,
-        deadline: Instant,
-    ) -> Result<(ApiResponse, bool), TransportError> {
-        match self.request_without_token(stream, LIVENESS_PATH, deadline).await {
-            Err(TransportError::NotSent(_)) => {}
-            result => return result,
-        }
-        *stream = self.stream_to(&[peer], deadline).await.map_err(TransportError::NotSent)?;
-        self.request_without_token(stream, API_ROOT, deadline).await
-    }
-
     /// Returns the response, and whether the connection stays open.
     async fn request_without_token(
         &self,
         stream: &mut Stream,
-        path: &'static str,
         deadline: Instant,
     ) -> Result<(ApiResponse, bool), TransportError> {
         let failed = |error: hyper::Error| match error.is_parse() {
             true => TransportError::not_http(&error),
             false => TransportError::NotSent(describe(&error)),
         };
-        let mut request = ApiRequest::report(path).to_request(deadline).map(Full::<Bytes>::new);
+        let mut request = ApiRequest::report(API_ROOT).to_request(deadline).map(Full::<Bytes>::new);
         request.headers_mut().insert(HOST, self.host_header.clone());
         let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(failed)?;
         let mut exchange = pin!(async {
