@@ -35,7 +35,7 @@ def test_the_cli_says_whether_the_writes_were_applied(node: RaftNode) -> None:
     assert "over 8 MiB, so nothing was changed" in refused.err
 
     applied = run_client(node.address, "txn", json.dumps({"then": [{"txn": {"then": READS}}, WRITE]}))
-    assert (applied.code, node["n"]) == (1, 1)
+    assert (applied.code, node["n"]) == (2, 1), "1 would mean that a condition does not hold"
     assert "the transaction was applied, but" in applied.err
     assert json.loads(applied.out)["results"][1]["value"] == 1
 

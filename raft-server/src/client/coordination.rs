@@ -72,8 +72,8 @@ async fn transact(store: &Store, source: &OsStr, must_succeed: bool) -> Result<(
     };
     let response = store.request(Request::Post { path: "/api/txn", json: &json }).await?;
     if let Some(failure) = omitted_read(&response) {
-        // The exit code for an unknown outcome would invite a retry.
-        return fail_with_json(OutputFormat::Json, response, Failure::general(failure));
+        // The exit codes for an unknown outcome and for a failed condition would invite a retry.
+        return fail_with_json(OutputFormat::Json, response, Failure::usage(failure));
     }
     if must_succeed && !serde_json::from_str(&response).is_ok_and(|Response { succeeded }| succeeded) {
         let failure = Failure::general("a condition of the transaction does not hold");
