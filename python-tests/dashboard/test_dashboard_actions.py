@@ -124,6 +124,27 @@ def test_base64_and_text_stand_for_the_same_bytes(editor: Dashboard, client: Raf
     assert "was not converted" in editor.text("#outcome")
 
 
+def test_pasted_base64_is_not_encoded_again(editor: Dashboard, client: RaftClient) -> None:
+    editor.find("#value").fill("AAEC/w==")
+    editor.page.get_by_role("radio", name="Base64").check()
+    editor.find("#do-set").click()
+    expect_result(editor, "Set “k”")
+    assert client.get("k") == b"\x00\x01\x02\xff"
+
+
+@pytest.mark.parametrize("existing", [7, b"\xff"])
+def test_the_type_of_a_taken_key_is_not_kept_for_another(editor: Dashboard, client: RaftClient, existing) -> None:
+    client.set("taken", existing)
+    editor.find("#key").fill("taken")
+    editor.find("#value").fill("12345")
+    editor.find("#do-set").click()
+    offer(editor, "Overwrite").wait_for()
+    editor.find("#key").fill("free")
+    editor.find("#do-set").click()
+    expect_result(editor, "Set “free”")
+    assert client.get("free") == "12345"
+
+
 def test_the_url_names_the_key_in_the_form(editor: Dashboard, client: RaftClient) -> None:
     client.set("other", "second")
     editor.find("#value").fill("typed")

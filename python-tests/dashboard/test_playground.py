@@ -127,6 +127,16 @@ def test_a_double_click_kills_a_server(open_link: Open) -> None:
     assert page.find("#deeds button").first.inner_text() == "Restart"
 
 
+def test_two_quick_clicks_set_twice(open_link: Open) -> None:
+    page = open_link("seed=1&servers=3&at=500")
+    page.page.get_by_role("button", name="Set", exact=True).hover()
+    for count in (1, 2):
+        page.page.mouse.down(click_count=count)
+        page.page.mouse.up(click_count=count)
+        idle(page)
+    expect(page.find("#value")).to_have_value("3")
+
+
 def test_a_user_acts_and_steps_and_shares_the_run(open_link: Open) -> None:
     page = open_link("seed=1&servers=3&at=500")
     leader = page.find('#ring [data-role="leader"]').get_attribute("data-id") or ""

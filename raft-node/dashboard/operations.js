@@ -41,6 +41,8 @@ export class Operations {
   #isTypeChosen = false;
   /** Whether the user has selected a format since a value was last loaded or written. */
   #isFormatChosen = false;
+  /** The `kind` and `asBytes` that the form had before it adopted the type of an unread key, if it has. */
+  #ownType = null;
   /** @type {(import("./editor.js").Editable & { key: string, json: string }) | null} The value that was last loaded. */
   #loaded = null;
 
@@ -65,7 +67,10 @@ export class Operations {
     });
     this.form.addEventListener("change", ({ target }) => (this.#isFormatChosen ||= target.name === "kind"));
     byId("as-bytes").addEventListener("change", () => (this.#isTypeChosen = true));
-    byId("key").addEventListener("input", () => (this.#exactKey = null));
+    byId("key").addEventListener("input", () => {
+      this.#exactKey = null;
+      this.#restoreOwnType();
+    });
     this.form.addEventListener("keydown", (event) => {
       if (event.key !== "Enter" || !(event.ctrlKey || event.metaKey || event.target === byId("ttl"))) return;
       event.preventDefault();
@@ -199,22 +204,26 @@ export class Operations {
     this.#showPrompt();
   }
 
-  /** Rewrites the value field after a switch to or from Base64, so that it stands for the same bytes. */
+  /**
+   * Rewrites a loaded value after a switch to or from Base64, so that it stands for the same bytes. Typed text
+   * stays, because the switch may say which format it has.
+   */
   #convert() {
     const field = byId("value");
-    if ((this.#format === "base64") === (this.#kind === "base64")) return;
+    if (this.isTyped || (this.#format === "base64") === (this.#kind === "base64")) return;
     const isCrlf = this.#loaded?.key === this.#key && this.#loaded.isCrlf;
     const converted = this.#kind === "base64" ? textToBase64(field.value, isCrlf) : base64ToText(field.value, isCrlf);
     if (converted === null) {
       this.#refuse("The Base64 was not converted, because it does not stand for text that can be edited.", field);
       return;
     }
-    if (!this.isTyped) this.#filled = converted;
+    this.#filled = converted;
     field.value = converted;
   }
 
   #fill(kind, value, loaded = null) {
     this.#loaded = loaded;
+    this.#ownType = null;
     this.#isFormatChosen = false;
     this.form.elements.kind.value = kind;
     const field = byId("value");
@@ -275,10 +284,19 @@ export class Operations {
   #adoptType(existing) {
     const isRead = this.#seen?.key === this.#key && this.#seen.revision;
     if (isRead || this.#request === null || !this.#isAsSubmitted) return;
+    this.#ownType ??= { kind: this.#kind, asBytes: byId("as-bytes").checked };
     this.#keepType(existing);
     this.#submitted = this.#fields;
     const { json, error } = this.#value;
     this.#request.value = { json, error: error && `${quoted(this.#key)} holds JSON. Enter valid JSON, or select Text to store a string.` };
+  }
+
+  /** An adopted type does not apply to another key. */
+  #restoreOwnType() {
+    if (this.#ownType === null) return;
+    if (!this.#isFormatChosen) this.form.elements.kind.value = this.#ownType.kind;
+    if (!this.#isTypeChosen) byId("as-bytes").checked = this.#ownType.asBytes;
+    this.#ownType = null;
   }
 
   #refuse(why, field) {
@@ -338,6 +356,7 @@ export class Operations {
     else this.#filled = field.value;
     if (json === this.#loaded?.json) this.#loaded.key = key;
     if (json !== null) this.#isTypeChosen = this.#isFormatChosen = false;
+    this.#ownType = null;
     return null;
   }
 }
