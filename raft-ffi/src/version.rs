@@ -3,7 +3,8 @@
 use std::ffi::{CStr, c_char};
 
 /// The version of the binary interface that this header describes. A library with the same version, or the
-/// same soname, can replace this one without recompiling the program.
+/// same soname, can replace this one without recompiling a program that calls no function which the changelog
+/// lists as removed.
 pub const RAFT_ABI_VERSION: u32 = 1;
 
 const VERSION: &CStr = match CStr::from_bytes_with_nul(concat!(env!("CARGO_PKG_VERSION"), "\0").as_bytes()) {

@@ -98,7 +98,7 @@ pub enum ChangeRefused {
         id: NodeId,
     },
     /// The cluster needs at least one voter.
-    #[error("{id} is the only voter, and a cluster needs at least one")]
+    #[error("{id} is the only voter, and a cluster needs at least one: first promote another member")]
     LastVoter {
         /// The member.
         id: NodeId,

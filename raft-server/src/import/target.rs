@@ -98,8 +98,8 @@ impl Target<'_> {
             Err(Failure { code: FailureCode::Forbidden | FailureCode::Conflict, message, .. }) => {
                 Err(ImportError::Refused(format!(
                     "nothing was copied, because the cluster's revision cannot be raised above etcd's \
-                     ({message}). That needs the role admin and cluster version 6. If no client has stored a \
-                     revision, give --no-revision-bump"
+                     ({message}). That needs the role admin and cluster version 6. If an earlier import has \
+                     raised it, or no client has stored a revision, give --no-revision-bump"
                 )))
             }
             result => Ok(result?),
