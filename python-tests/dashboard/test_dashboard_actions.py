@@ -133,7 +133,9 @@ def test_pasted_base64_is_not_encoded_again(editor: Dashboard, client: RaftClien
 
 
 @pytest.mark.parametrize("existing", [7, b"\xff"])
-def test_the_type_of_a_taken_key_is_not_kept_for_another(editor: Dashboard, client: RaftClient, existing) -> None:
+def test_the_type_of_a_taken_key_is_not_kept_for_another(
+    editor: Dashboard, client: RaftClient, existing
+) -> None:
     client.set("taken", existing)
     editor.find("#key").fill("taken")
     editor.find("#value").fill("12345")

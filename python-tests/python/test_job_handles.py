@@ -9,7 +9,6 @@ from typing import Any
 import pytest
 from raft_harness import TIMEOUT
 from raft_harness.python_binding import solo
-from raft_py._recipes import queue_requests
 from raft_py import (
     AsyncQueue,
     BadRequestError,

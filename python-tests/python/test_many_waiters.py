@@ -364,7 +364,9 @@ def test_a_release_interrupts_a_sleeping_waiter(node, client, pool, monkeypatch)
 
 @pytest.mark.full
 @pytest.mark.usefixtures("narrow_gates")
-def test_a_sleeping_waiter_passes_a_stalled_one_whose_key_is_gone(node, client, pool, monkeypatch, stall_thread):
+def test_a_sleeping_waiter_passes_a_stalled_one_whose_key_is_gone(
+    node, client, pool, monkeypatch, stall_thread
+):
     monkeypatch.setattr(recipe_algorithms, "_POLL_INTERVAL", 1)
     lock = Lock(client, "q", TTL)
     with Lock(node, "q", TTL):
