@@ -2,14 +2,13 @@
 
 import itertools
 import re
-from collections import deque
 from dataclasses import dataclass, field
+from datetime import date
 
 import pytest
 from raft_py import replicated
 from raft_py._objects.codec import Codec
 from raft_py._objects.machine_host import MachineHost
-from raft_py._objects.undeclared_attributes import Layout
 from raft_py.batteries import ReplQueue
 
 
@@ -56,12 +55,11 @@ def test_they_are_restored():
     assert (undeclared(first), undeclared(second)) == ({"paid": True, "tags": {"gift"}}, {})
 
 
-def test_an_unsupported_value_is_omitted_and_a_parent_is_kept():
+def test_an_unsupported_value_and_a_record_are_omitted():
     parent = order(1)
-    parent.parts.append(order(2, parent=parent, pattern=re.compile("a"), paid=True))
+    parent.parts.append(order(2, parent=parent, gifts=[order(3)], pattern=re.compile("a"), paid=True))
     (found,) = restored(parent)
-    assert undeclared(found.parts[0]).keys() == {"paid", "parent"}
-    assert found.parts[0].parent is found
+    assert undeclared(found.parts[0]) == {"paid": True}
 
 
 def test_an_unsupported_value_does_not_affect_other_records():
@@ -69,10 +67,16 @@ def test_an_unsupported_value_does_not_affect_other_records():
     assert [undeclared(it) for it in orders] == [{}, {"notes": ["fragile"]}]
 
 
-def test_a_record_in_one_is_saved_although_it_has_a_cache_and_occurs_twice():
-    gift = order(2, paid=True, pattern=re.compile("a"))
-    (found,) = restored(order(1, gifts=[gift, gift]))
-    assert [undeclared(it) for it in found.gifts] == [{"paid": True}] * 2
+def test_a_record_that_occurs_twice_keeps_them():
+    gift = order(1, notes={"on": [date(2027, 1, 6), "x" * 1000]})
+    first, second = restored(gift, gift)
+    assert first is second
+    assert first.notes == gift.notes
+
+
+def test_records_can_have_the_same_constant():
+    size = (20, 30)
+    assert [it.size for it in restored(order(1, size=size), order(2, size=size))] == [size] * 2
 
 
 @dataclass(frozen=True)
@@ -86,24 +90,22 @@ def test_a_frozen_record_keeps_none():
     assert vars(*restored(seat)) == {"row": "a"}
 
 
-@pytest.mark.parametrize("kind", [list, deque, dict])
-@pytest.mark.parametrize("is_shared", [False, True])
-def test_a_thread_may_empty_a_cache_during_a_snapshot(kind, is_shared, monkeypatch):
-    owner, arrange = order(1), Layout.arrange
-    entry = order(2, owner=owner)
-    owner.cache = {0: entry} if kind is dict else kind([entry])
-    if is_shared:
-        entry.parts.append(owner)
+def test_a_thread_may_change_a_cache_during_a_snapshot(monkeypatch):
+    """Whenever the encoder calls Python, another thread can run."""
+    host, convert = MachineHost(shop := Shop()), Codec.convert
+    host.level_raised(9)
+    shop.orders = [order(number, paid=True) for number in range(3)]
+    shop.recent = [order(10 + it.number, source=it) for it in shop.orders]
 
-    def arrange_and_empty(*arguments):
-        table = arrange(*arguments)
-        owner.cache.clear()
-        entry.parts = None
-        return table
+    def evict_and_convert(codec, value):
+        if value is shop.orders[0] and len(shop.recent) > 1 and next(visits):
+            shop.recent.pop(0)
+        return convert(codec, value)
 
-    monkeypatch.setattr(Layout, "arrange", arrange_and_empty)
-    (found,) = restored(owner)
-    assert found.cache[0].owner is found
+    visits = itertools.count()
+    monkeypatch.setattr(Codec, "convert", evict_and_convert)
+    MachineHost(other := Shop()).restore(host.snapshot())
+    assert [it.paid for it in other.orders] == [True] * 3
 
 
 def test_a_snapshot_has_no_digest_while_it_contains_one():
@@ -146,6 +148,7 @@ SHAPES = {
     "chain": chain,
     "head of a chain": lambda count: chain(count)[:1],
     "shared": shared,
+    "shared numbers": lambda count: [order(0, same=it) for it in [[*range(9 * count)]] * count],
     "shared and unsupported": lambda count: shared(count, object()),
     "repeated record": lambda count: shared(count)[:1] * count,
     "dag": dag,
@@ -169,39 +172,20 @@ def test_the_cost_is_linear(shape, monkeypatch):
     assert len(host.snapshot()) < 2000 * count
 
 
-@pytest.mark.parametrize("listed", [1, 2000])
-def test_a_long_chain_is_restored(listed):
-    found = restored(*restored(*chain(2000)[:listed]))
-    last = found[0]
-    while hasattr(last, "next"):
-        assert last.next.previous is last
-        last = last.next
-    assert last.number == 1999
-    assert listed == 1 or last is found[-1]
-
-
-def test_shared_values_stay_shared():
-    child, prices = order(2), {"tea": 3}
-    index = {"a": child, "b": (child, deque([child])), "c": order(3, parts=[child])}
-    child.parent = order(1, parts=[child], index=index, prices=prices)
-    child.prices = prices
-    (found,) = restored(child.parent)
-    index, (child,) = found.index, found.parts
-    assert all(it is child for it in (index["a"], index["b"][0], index["b"][1][0], index["c"].parts[0]))
-    assert child.prices is found.prices
-    assert child.prices == prices
+def test_a_shared_container_is_saved_once_and_stays_shared():
+    parts = ["tea"]
+    first, second, third = restored(order(1, parts=parts), order(2, same=parts), order(3, same=parts))
+    assert second.same is first.parts
+    assert undeclared(third) == {}
 
 
 def test_deep_and_endless_values_are_omitted():
-    deep, endless, (one, other) = [], [], map(Tag, "ab")
+    deep, endless = [], []
     for _ in range(2000):
         deep = [deep]
     endless.append(endless)
-    vars(one).update(peers={other}, own=[1])
-    vars(other).update(peers={one})
-    (found,) = restored(order(1, parts=[{one}], deep=deep, endless=endless))
+    (found,) = restored(order(1, deep=deep, endless=endless))
     assert undeclared(found) == {}
-    assert [it.own for it in found.parts[0]] == [[1]]
 
 
 def test_they_are_omitted_before_cluster_version_9():

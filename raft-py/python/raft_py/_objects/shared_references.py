@@ -43,8 +43,7 @@ def _replace(parent: Any, path: list[Any], target: Any) -> Any:
     if not path:
         return target
     step, *rest = path
-    is_attribute = not rest and not isinstance(parent, (dict, *_SEQUENCES))  # It need not exist yet.
-    child = target if is_attribute else _replace(_child(parent, step), rest, target)
+    child = _replace(_child(parent, step), rest, target)
     if type(parent) is tuple:
         return (*parent[:step], child, *parent[step + 1 :])
     if isinstance(parent, (dict, list, deque)):

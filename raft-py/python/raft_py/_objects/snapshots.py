@@ -5,8 +5,8 @@
 The extras exist only if an object has some, and the deleted names if there are some, or after the extras.
 So the last element is the deleted names, as in stored snapshots. With shared references, that list
 is the value of `"state"` in an object that also has `"shared"` (`shared_references.py`).
-The last element can also have a table of undeclared attributes (`undeclared_attributes.py`).
-If records contain some, the object also lists them as `"undeclared"`, which tells them from removed fields.
+If records contain undeclared attributes (`undeclared_attributes.py`), the object also lists them as
+`"undeclared"`, which tells them from removed fields.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from raft_py._objects.codec import Codec, DecodeError
 from raft_py._objects.collections_codec import unshared_in
 from raft_py._objects.object_state import CheckValue, ObjectState, Values
 from raft_py._objects.shared_references import restore_shared
-from raft_py._objects.undeclared_attributes import TABLE
+from raft_py._objects.undeclared_attributes import Selection
 
 T = TypeVar("T")
 
@@ -148,23 +148,16 @@ class Snapshots:
 
     def _encode(self, head: bytes, with_references: bool, values: Mapping[str, Values]) -> Pieces:
         codec = self._codec
-        codec.needs_layout = False
         codec.written_undeclared = set()
-        elements = self._elements(values)
         codec.writes_undeclared = self.keeps_undeclared
+        codec.selection = Selection()
         try:
-            pieces = self._write(head, with_references, elements)
+            pieces = self._write(head, with_references, self._elements(values))
         finally:
             codec.writes_undeclared = True  # `AddedAttributes` compares encodings across cluster versions.
-        table = None
-        if codec.needs_layout:
-            with codec.laid_out([value for value, _ in elements], self._parts.values()) as table:
-                if table:
-                    deleted, name = elements.pop() if len(elements) > len(values) else ({}, TABLE)
-                    elements.append(({**deleted, TABLE: table}, name))
-                pieces = self._write(head, with_references, elements)
+            codec.selection = None
         has_added = any(it.extras and not self._states[on].has_extras for on, it in values.items())
-        self._is_compared = not (has_added or table or codec.written_undeclared)
+        self._is_compared = not (has_added or codec.written_undeclared)
         return pieces
 
     def _write(self, head: bytes, with_references: bool, elements: list[tuple[Any, str]]) -> Pieces:
@@ -193,9 +186,6 @@ class Snapshots:
         self._codec.note_undeclared(whole.get("undeclared", ()))
         trailer: list[dict[str, Any]] = [{}, {}, *elements[len(self._states) :]]
         extras, deleted = trailer[-2:]
-        if TABLE in deleted:
-            _, links = deleted[TABLE]
-            restore_shared(elements, links)
         found = zip(self._states, elements)
         return head, [Values(it, extras.get(on, {}), deleted.get(on, [])) for on, it in found]
 
