@@ -208,8 +208,12 @@ def test_a_dataclass_can_normalize_its_fields(node: RaftNode) -> None:
 class Unordered:
     members: list[int]
     weights: dict[str, float]
+    letters: str = "abc"
+    share: float = 0.7
 
     def __post_init__(self) -> None:
+        self.letters = self.letters[::-1]  # As the order of a set can differ.
+        self.share = self.share * 3 / 3 + 1e-15
         self.members = list(set(self.members))
         total = sum(self.weights.values())
         self.weights = {name: weight / total for name, weight in self.weights.items()}
