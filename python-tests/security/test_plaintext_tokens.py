@@ -92,6 +92,20 @@ def test_a_node_that_requires_tls_gets_no_token(command: str) -> None:
     assert set(seen) == {("/api/", None)}
 
 
+@pytest.mark.full
+@pytest.mark.usefixtures("network")
+def test_an_overloaded_node_gets_no_token() -> None:
+    overloaded = {
+        "type": "urn:raft:problem:overloaded",
+        "code": "overloaded",
+        "detail": "too many connections",
+    }
+    with serve(429, overloaded, closes=True) as (address, seen):
+        done = run(address, "client get k --timeout 1s")
+    assert "too many connections" in done.err
+    assert set(seen) == {("/api/", None)}
+
+
 @pytest.mark.parametrize("closes", [False, True])
 @pytest.mark.full
 @pytest.mark.usefixtures("network")

@@ -67,10 +67,11 @@ impl Endpoint {
             return Err(TransportError::NotSent("no response".to_owned()));
         };
         let (response, is_open) = result?;
-        if let Ok(error) = refusal(self, &response)
-            && error.is(ErrorCause::TlsRequired)
-        {
-            return Err(TransportError::Refused(error));
+        match refusal(self, &response) {
+            Ok(error) if error.is(ErrorCause::TlsRequired) => return Err(TransportError::Refused(error)),
+            // An overloaded node of 0.12.0 responds so before it checks for TLS.
+            Ok(error) if response.status == 429 => return Err(TransportError::NotSent(error.to_string())),
+            _ => {}
         }
         self.checked.0.lock().insert(peer);
         if is_open {
