@@ -122,6 +122,7 @@ def test_base64_and_text_stand_for_the_same_bytes(editor: Dashboard, client: Raf
     editor.submit("get", "binary")
     assert switch("Text") == "/wA="
     assert "was not converted" in editor.text("#outcome")
+    assert switch("Base64") == "/wA="
 
 
 def test_pasted_base64_is_not_encoded_again(editor: Dashboard, client: RaftClient) -> None:
@@ -132,15 +133,15 @@ def test_pasted_base64_is_not_encoded_again(editor: Dashboard, client: RaftClien
     assert client.get("k") == b"\x00\x01\x02\xff"
 
 
-@pytest.mark.parametrize("existing", [7, b"\xff"])
+@pytest.mark.parametrize(("existing", "button"), [(7, "#do-set"), (b"\xff", "#do-set"), (7, "#do-get")])
 def test_the_type_of_a_taken_key_is_not_kept_for_another(
-    editor: Dashboard, client: RaftClient, existing
+    editor: Dashboard, client: RaftClient, existing, button
 ) -> None:
     client.set("taken", existing)
     editor.find("#key").fill("taken")
     editor.find("#value").fill("12345")
-    editor.find("#do-set").click()
-    offer(editor, "Overwrite").wait_for()
+    editor.find(button).click()
+    offer(editor, "Overwrite" if button == "#do-set" else "Edit this value").wait_for()
     editor.find("#key").fill("free")
     editor.find("#do-set").click()
     expect_result(editor, "Set “free”")

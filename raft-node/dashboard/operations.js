@@ -29,8 +29,8 @@ export class Operations {
   #shown = null;
   /** The last use of Get, Set or Delete: `what` it was, the `value` that it writes, and whether it `isPending`. */
   #request = null;
-  /** The format in which the value field is written. */
-  #format = "text";
+  /** The format of `#filled`. */
+  #filledFormat = "text";
   /** The key that was brought for editing. Its field shows it, but cannot hold line breaks. */
   #exactKey = null;
   /** The name, revision and lease of the key that the user saw last. The revision is null if the key was not set. */
@@ -41,7 +41,7 @@ export class Operations {
   #isTypeChosen = false;
   /** Whether the user has selected a format since a value was last loaded or written. */
   #isFormatChosen = false;
-  /** The `kind` and `asBytes` that the form had before it adopted the type of an unread key, if it has. */
+  /** The `kind` and `asBytes` that the form had before it adopted the type of a stored value, if it has. */
   #ownType = null;
   /** @type {(import("./editor.js").Editable & { key: string, json: string }) | null} The value that was last loaded. */
   #loaded = null;
@@ -200,7 +200,6 @@ export class Operations {
     const hint = byId("stored-as");
     text(hint, untouched ? "Enter gets the key, Ctrl+Enter sets it" : visible(error ?? says));
     attribute(hint, "data-error", String(!untouched && json === undefined));
-    this.#format = this.#kind;
     this.#showPrompt();
   }
 
@@ -210,15 +209,15 @@ export class Operations {
    */
   #convert() {
     const field = byId("value");
-    if (this.isTyped || (this.#format === "base64") === (this.#kind === "base64")) return;
+    if (this.isTyped || (this.#filledFormat === "base64") === (this.#kind === "base64")) return;
     const isCrlf = this.#loaded?.key === this.#key && this.#loaded.isCrlf;
     const converted = this.#kind === "base64" ? textToBase64(field.value, isCrlf) : base64ToText(field.value, isCrlf);
     if (converted === null) {
       this.#refuse("The Base64 was not converted, because it does not stand for text that can be edited.", field);
       return;
     }
-    this.#filled = converted;
     field.value = converted;
+    this.#markUnedited();
   }
 
   #fill(kind, value, loaded = null) {
@@ -229,8 +228,13 @@ export class Operations {
     const field = byId("value");
     field.value = value;
     // The field has line breaks of its own.
-    this.#filled = field.value;
+    this.#markUnedited();
     this.#hint();
+  }
+
+  #markUnedited() {
+    this.#filled = byId("value").value;
+    this.#filledFormat = this.#kind;
   }
 
   /** Puts a value into the form, in the form in which setting it again changes nothing. */
@@ -275,6 +279,7 @@ export class Operations {
   /** Selects the type of a stored value in the form, unless the user has chosen a type. */
   #keepType(json) {
     if (this.#isTypeChosen) return;
+    this.#ownType ??= { kind: this.#kind, asBytes: byId("as-bytes").checked };
     byId("as-bytes").checked = isBytes(json);
     const isDefaultFormat = this.#kind === "text" && !this.#isFormatChosen;
     if (isDefaultFormat && !["bytes", "string"].includes(kindOf(json).kind)) this.form.elements.kind.value = "json";
@@ -284,7 +289,6 @@ export class Operations {
   #adoptType(existing) {
     const isRead = this.#seen?.key === this.#key && this.#seen.revision;
     if (isRead || this.#request === null || !this.#isAsSubmitted) return;
-    this.#ownType ??= { kind: this.#kind, asBytes: byId("as-bytes").checked };
     this.#keepType(existing);
     this.#submitted = this.#fields;
     const { json, error } = this.#value;
@@ -353,7 +357,7 @@ export class Operations {
     }
     if (json === null) this.#fill(this.#kind, "");
     else if (this.#value.json !== json) this.#fillWith(json);
-    else this.#filled = field.value;
+    else this.#markUnedited();
     if (json === this.#loaded?.json) this.#loaded.key = key;
     if (json !== null) this.#isTypeChosen = this.#isFormatChosen = false;
     this.#ownType = null;
