@@ -3,7 +3,8 @@
 import itertools
 import re
 from dataclasses import dataclass, field
-from datetime import date
+from datetime import date, datetime
+from zoneinfo import ZoneInfo
 
 import pytest
 from raft_py import replicated
@@ -28,11 +29,6 @@ class Shop:
         self.orders.clear()
 
 
-@dataclass(unsafe_hash=True)
-class Tag:
-    name: str
-
-
 def restored(*orders):
     host = MachineHost(Shop())
     host.level_raised(9)
@@ -50,33 +46,18 @@ def undeclared(it):
     return {name: value for name, value in vars(it).items() if name not in ("number", "parts")}
 
 
-def test_they_are_restored():
-    first, second = restored(order(1, paid=True, tags={"gift"}), order(2))
-    assert (undeclared(first), undeclared(second)) == ({"paid": True, "tags": {"gift"}}, {})
+def test_scalars_are_restored():
+    scalars = {"paid": True, "due": date(2027, 1, 6), "note": "x" * 1000}
+    assert [undeclared(it) for it in restored(order(1, **scalars), order(2))] == [scalars, {}]
 
 
-def test_an_unsupported_value_and_a_record_are_omitted():
-    parent = order(1)
-    parent.parts.append(order(2, parent=parent, gifts=[order(3)], pattern=re.compile("a"), paid=True))
-    (found,) = restored(parent)
-    assert undeclared(found.parts[0]) == {"paid": True}
-
-
-def test_an_unsupported_value_does_not_affect_other_records():
-    orders = restored(order(1, notes=[object()]), order(2, notes=["fragile"]))
-    assert [undeclared(it) for it in orders] == [{}, {"notes": ["fragile"]}]
-
-
-def test_a_record_that_occurs_twice_keeps_them():
-    gift = order(1, notes={"on": [date(2027, 1, 6), "x" * 1000]})
-    first, second = restored(gift, gift)
-    assert first is second
-    assert first.notes == gift.notes
-
-
-def test_records_can_have_the_same_constant():
-    size = (20, 30)
-    assert [it.size for it in restored(order(1, size=size), order(2, size=size))] == [size] * 2
+@pytest.mark.parametrize(
+    "cache", [[1], {"a": 1}, Order(2), re.compile("a"), datetime(2027, 1, 6, tzinfo=ZoneInfo("UTC"))]
+)
+def test_a_record_with_another_value_keeps_none(cache):
+    """A flag must not say that an omitted cache is filled."""
+    orders = restored(order(1, cache=cache, is_filled=True), order(2, paid=True))
+    assert [undeclared(it) for it in orders] == [{}, {"paid": True}]
 
 
 @dataclass(frozen=True)
@@ -117,96 +98,22 @@ def test_a_snapshot_has_no_digest_while_it_contains_one():
         assert host.uncompared == uncompared
 
 
-def chain(count):
-    orders = [order(number) for number in range(count)]
-    for one, other in itertools.pairwise(orders):
-        one.next, other.previous = other, one
-    return orders
-
-
-def backward_chain(count):
-    orders = chain(count)
-    for it in orders[:-1]:
-        del it.next
-    return orders
-
-
-def shared(count, *more):
-    prices = [*map(Tag, map(str, range(count))), *more]
-    return [order(number, prices=prices, own=[prices]) for number in range(count)]
-
-
-def dag(count):
-    top = order(0)
-    for number in range(count):
-        top = order(number, left=top, right=top, both=[top, top])
-    return [top]
-
-
-SHAPES = {
-    "backward chain": backward_chain,
-    "chain": chain,
-    "head of a chain": lambda count: chain(count)[:1],
-    "shared": shared,
-    "shared numbers": lambda count: [order(0, same=it) for it in [[*range(9 * count)]] * count],
-    "shared and unsupported": lambda count: shared(count, object()),
-    "repeated record": lambda count: shared(count)[:1] * count,
-    "dag": dag,
-}
-
-
-@pytest.mark.parametrize("shape", SHAPES)
-def test_the_cost_is_linear(shape, monkeypatch):
-    count, calls, convert = 200, itertools.count(), Codec.convert
-
-    def counted(codec, value):
-        if next(calls) > 30 * count:
-            pytest.fail("too many conversions")
-        return convert(codec, value)
-
-    monkeypatch.setattr(Codec, "convert", counted)
-    host = MachineHost(shop := Shop())
-    host.level_raised(9)
-    shop.orders = SHAPES[shape](count)
-    host._snapshots.check()
-    assert len(host.snapshot()) < 2000 * count
-
-
-def test_a_shared_container_is_saved_once_and_stays_shared():
-    parts = ["tea"]
-    first, second, third = restored(order(1, parts=parts), order(2, same=parts), order(3, same=parts))
-    assert second.same is first.parts
-    assert undeclared(third) == {}
-
-
-def test_deep_and_endless_values_are_omitted():
-    deep, endless = [], []
-    for _ in range(2000):
-        deep = [deep]
-    endless.append(endless)
-    (found,) = restored(order(1, deep=deep, endless=endless))
-    assert undeclared(found) == {}
-
-
 def test_they_are_omitted_before_cluster_version_9():
     """0.12.0 takes them for removed fields, so an unsupported value would fail its later snapshots."""
     host = MachineHost(shop := Shop())
     host.level_raised(8)
-    shop.orders = [order(1, pattern=None, tags=["gift"])]
+    shop.orders = [order(1, pattern=None)]
     assert host.snapshot() == b'[[0,1,8],{"orders":[{"$Order":{"number":1,"parts":[]}}]}]'
 
 
 def test_a_restored_one_does_not_fail_a_snapshot():
-    vars(tag := Tag("a"))["cache"] = []
     host = MachineHost(shop := Shop())
     host.level_raised(9)
-    shop.orders = [tag]
+    shop.orders = [order(1, pattern=None)]
     host.restore(host.snapshot())
-    shop.orders *= 2
+    shop.orders[0].pattern = re.compile("a")
     host.restore(host.snapshot())
-    shop.orders[0].cache.append(re.compile("a"))
-    host.restore(host.snapshot())
-    assert shop.orders == [tag, tag]
+    assert shop.orders == [Order(1)]
 
 
 @pytest.mark.parametrize("level", [8, 9])

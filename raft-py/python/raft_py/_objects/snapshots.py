@@ -22,7 +22,6 @@ from raft_py._objects.codec import Codec, DecodeError
 from raft_py._objects.collections_codec import unshared_in
 from raft_py._objects.object_state import CheckValue, ObjectState, Values
 from raft_py._objects.shared_references import restore_shared
-from raft_py._objects.undeclared_attributes import Selection
 
 T = TypeVar("T")
 
@@ -150,12 +149,10 @@ class Snapshots:
         codec = self._codec
         codec.written_undeclared = set()
         codec.writes_undeclared = self.keeps_undeclared
-        codec.selection = Selection()
         try:
             pieces = self._write(head, with_references, self._elements(values))
         finally:
             codec.writes_undeclared = True  # `AddedAttributes` compares encodings across cluster versions.
-            codec.selection = None
         has_added = any(it.extras and not self._states[on].has_extras for on, it in values.items())
         self._is_compared = not (has_added or codec.written_undeclared)
         return pieces
