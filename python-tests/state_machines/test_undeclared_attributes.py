@@ -4,6 +4,7 @@ import itertools
 import re
 from dataclasses import dataclass, field
 from datetime import date, datetime
+from enum import Enum
 from zoneinfo import ZoneInfo
 
 import pytest
@@ -18,6 +19,16 @@ class Order:
     number: int
     parts: list = field(default_factory=list)
     paid = False  # Without an annotation, this is no field.
+
+
+class Kind(Enum):
+    GIFT = 1
+
+    @classmethod
+    def _missing_(cls, value):
+        unknown = object.__new__(cls)
+        unknown._name_, unknown._value_ = f"UNKNOWN_{value}", value
+        return unknown
 
 
 class Shop:
@@ -47,12 +58,13 @@ def undeclared(it):
 
 
 def test_scalars_are_restored():
-    scalars = {"paid": True, "due": date(2027, 1, 6), "note": "x" * 1000}
+    scalars = {"paid": True, "due": date(2027, 1, 6), "note": "x" * 256, "kind": Kind.GIFT}
     assert [undeclared(it) for it in restored(order(1, **scalars), order(2))] == [scalars, {}]
 
 
 @pytest.mark.parametrize(
-    "cache", [[1], {"a": 1}, Order(2), re.compile("a"), datetime(2027, 1, 6, tzinfo=ZoneInfo("UTC"))]
+    "cache",
+    [[1], Order(2), "x" * 257, Kind(7), re.compile("a"), datetime(2027, 1, 6, tzinfo=ZoneInfo("UTC"))],
 )
 def test_a_record_with_another_value_keeps_none(cache):
     """A flag must not say that an omitted cache is filled."""

@@ -9,16 +9,23 @@ from __future__ import annotations
 
 from datetime import date, time, timedelta
 from decimal import Decimal
-from enum import Enum
+from enum import Enum, Flag
 from typing import Any
 from uuid import UUID
 
 UNDECLARED_LEVEL = 9
 """The cluster version from which snapshots have them. 0.12.0 would take them for removed fields, whose
 unsupported values fail a snapshot."""
-_SCALARS = (type(None), int, float, str, bytes, date, time, timedelta, Decimal, UUID, Enum)
+_MAX_LENGTH = 256
+"""Many records may refer to one long text, and each would get a copy."""
+_SCALARS = (type(None), int, float, date, time, timedelta, Decimal, UUID, Flag)
 
 
 def is_scalar(value: Any) -> bool:
-    """Whether a value is immutable and has no parts. The codec may still refuse it."""
-    return issubclass(type(value), _SCALARS)
+    """Whether a value is small, immutable and has no parts. The codec may still refuse it."""
+    kind: Any = type(value)
+    if kind in (str, bytes):
+        return len(value) <= _MAX_LENGTH
+    if issubclass(kind, Enum) and not issubclass(kind, Flag):
+        return value.name in kind.__members__  # A restore would not find one that `_missing_` has made.
+    return issubclass(kind, _SCALARS)
