@@ -19,12 +19,15 @@ jobs:
     timeout-minutes: 60
     # Some tests create network namespaces and mount file systems.
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged
     steps:
       - uses: actions/checkout@v7
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: rustup component add clippy rustfmt
+      - uses: actions/setup-node@v7
+        with:
+          node-version: 26
       - run: .ci/run
 
   # With the advisories of today. The tests use the stored ones.
@@ -32,7 +35,7 @@ jobs:
     runs-on: ubuntu-latest
     steps:
       - uses: actions/checkout@v7
-      - run: rustup toolchain install 1.95 --profile minimal && rustup default 1.95
+      - run: rustup toolchain install 1.100 --profile minimal && rustup default 1.100
       - run: .ci/advisories renew
 
   # The Rust tests, and a first write with each package.
@@ -48,7 +51,7 @@ jobs:
       - uses: actions/setup-python@v7
         with:
           python-version: "3.12"
-      - run: rustup toolchain install 1.95 --profile minimal && rustup default 1.95
+      - run: rustup toolchain install 1.100 --profile minimal && rustup default 1.100
       # The default on macOS is 256 open files, and tests open more connections.
       - run: ulimit -n 10240 && cargo test --locked --workspace --no-fail-fast
       - run: packaging/release binaries
@@ -64,7 +67,7 @@ jobs:
       - uses: actions/setup-python@v7
         with:
           python-version: "3.12"
-      - run: rustup toolchain install 1.95 --profile minimal && rustup default 1.95
+      - run: rustup toolchain install 1.100 --profile minimal && rustup default 1.100
       - run: cargo test --locked --no-fail-fast --profile quick -p raft-core -p raft-etcd
       - run: packaging/release binaries
         env:
@@ -82,7 +85,7 @@ jobs:
       - uses: actions/setup-python@v7
         with:
           python-version: "3.12"
-      - run: rustup toolchain install 1.95 --profile minimal && rustup default 1.95
+      - run: rustup toolchain install 1.100 --profile minimal && rustup default 1.100
       - run: packaging/release binaries
       - uses: actions/upload-artifact@v7
         with:

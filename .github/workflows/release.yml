@@ -46,7 +46,7 @@ jobs:
       - uses: actions/setup-python@v7
         with:
           python-version: "3.12"
-      - run: rustup toolchain install 1.95 --profile minimal --target ${{ matrix.target }} && rustup default 1.95
+      - run: rustup toolchain install 1.100 --profile minimal --target ${{ matrix.target }} && rustup default 1.100
       - run: packaging/release link-readme "$GITHUB_SERVER_URL/$GITHUB_REPOSITORY"
       - run: packaging/release binaries ${{ matrix.target }}
       - uses: actions/upload-artifact@v7
@@ -64,7 +64,7 @@ jobs:
       - uses: actions/setup-python@v7
         with:
           python-version: "3.12"
-      - run: rustup toolchain install 1.95 --profile minimal && rustup default 1.95
+      - run: rustup toolchain install 1.100 --profile minimal && rustup default 1.100
       - run: packaging/release link-readme "$GITHUB_SERVER_URL/$GITHUB_REPOSITORY"
       - run: packaging/release sources
       - uses: actions/upload-artifact@v7

@@ -20,7 +20,7 @@ jobs:
   build:
     runs-on: ubuntu-latest
     timeout-minutes: 60
-    container: rust:1.95-bookworm
+    container: rust:1.100-bookworm
     outputs:
       suites: ${{ steps.list.outputs.suites }}
     steps:
@@ -51,7 +51,7 @@ jobs:
     timeout-minutes: 240
     # Some tests create network namespaces and mount file systems.
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged
     steps:
       - uses: actions/download-artifact@v8
@@ -61,5 +61,8 @@ jobs:
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: rustup component add clippy
       - uses: mamba-org/setup-micromamba@v3
+      - uses: actions/setup-node@v7
+        with:
+          node-version: 26
       - run: .ci/install suites
       - run: ./suite ${{ matrix.suite }}

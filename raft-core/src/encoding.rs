@@ -1,6 +1,7 @@
 //! Encodes values at the end of a buffer, and decodes them.
 
 use alloc::vec::Vec;
+use core::convert::Infallible;
 
 use postcard::ser_flavors::Flavor;
 use serde::{Deserialize, Serialize};
@@ -15,11 +16,10 @@ pub fn append<T: Serialize + ?Sized>(value: &T, to: Vec<u8>) -> Vec<u8> {
     postcard::serialize_with_flavor(value, BufferAppender(to)).expect("every sequence has a known length")
 }
 
-/// Decodes a value. Unlike `postcard::from_bytes`, fails if any bytes follow it.
+/// Decodes a value. Fails if any bytes follow it.
 #[inline]
 pub(crate) fn decode<'a, T: Deserialize<'a>>(data: &'a [u8]) -> Option<T> {
-    let (value, rest) = postcard::take_from_bytes(data).ok()?;
-    rest.is_empty().then_some(value)
+    postcard::from_bytes_exact(data).ok()
 }
 
 /// Appends a number as postcard does: seven bits in each byte, the lowest first.
@@ -36,9 +36,11 @@ struct BufferAppender(Vec<u8>);
 
 impl Flavor for BufferAppender {
     type Output = Vec<u8>;
+    type PushError = Infallible;
+    type FinalizeError = Infallible;
 
     #[inline]
-    fn try_extend(&mut self, data: &[u8]) -> postcard::Result<()> {
+    fn try_extend(&mut self, data: &[u8]) -> Result<(), Infallible> {
         // Most numbers take one byte, for which a call of `memcpy` is too dear.
         match data {
             [byte] => self.0.push(*byte),
@@ -48,12 +50,12 @@ impl Flavor for BufferAppender {
     }
 
     #[inline]
-    fn try_push(&mut self, data: u8) -> postcard::Result<()> {
+    fn try_push(&mut self, data: u8) -> Result<(), Infallible> {
         self.0.push(data);
         Ok(())
     }
 
-    fn finalize(self) -> postcard::Result<Vec<u8>> {
+    fn finalize(self) -> Result<Vec<u8>, Infallible> {
         Ok(self.0)
     }
 }

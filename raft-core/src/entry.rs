@@ -192,7 +192,7 @@ mod tests {
         }
         for payload in payloads {
             let entry = Entry { index: LogIndex(1 << 40), term: Term(1 << 20), payload };
-            let written = postcard::to_allocvec(&entry).unwrap().len();
+            let written = postcard::to_vec(&entry).unwrap().len();
             assert!(
                 entry.cost().abs_diff(written) <= 64,
                 "{} of {entry:?}, which takes {written}",

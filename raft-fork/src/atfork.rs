@@ -39,7 +39,7 @@ impl ForkGuard {
         install_fork_handlers();
         stdio::reopen_closed_stdio();
         let enter = || {
-            let entered = ACTIVE_GUARDS.fetch_update(Ordering::AcqRel, Ordering::Acquire, |guards| {
+            let entered = ACTIVE_GUARDS.try_update(Ordering::AcqRel, Ordering::Acquire, |guards| {
                 (guards != FORKING).then(|| guards + 1)
             });
             entered.ok()
@@ -72,7 +72,7 @@ impl Drop for ForkGuard {
         if self.counted {
             // In a child that was forked meanwhile, the count starts at 0 again.
             let leave = |guards: u32| guards.checked_sub(1).filter(|_| guards != FORKING);
-            let _ = ACTIVE_GUARDS.fetch_update(Ordering::AcqRel, Ordering::Acquire, leave);
+            let _ = ACTIVE_GUARDS.try_update(Ordering::AcqRel, Ordering::Acquire, leave);
         }
     }
 }

@@ -66,7 +66,7 @@ impl Drop for Permit {
 
 /// Stops at 0, because a fork may have reset the counter.
 fn decrement(counter: &AtomicU32) {
-    let _ = counter.fetch_update(SeqCst, SeqCst, |count| count.checked_sub(1));
+    let _ = counter.try_update(SeqCst, SeqCst, |count| count.checked_sub(1));
 }
 
 /// Runs `work` in Python, on a thread of this module. Returns `None` if the interpreter exits or has ended.

@@ -180,11 +180,12 @@ fn run_one_seed(seed: u64, options: &Options, args: &Args) -> ExitCode {
     if args.faults {
         print!("{}", found.counts.faults_to_text());
     }
-    report(&found, options, args)
+    report(&found, options, args);
+    if found.failure.is_none() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-fn report(found: &RunResult, options: &Options, args: &Args) -> ExitCode {
-    let Some(failure) = &found.failure else { return ExitCode::SUCCESS };
+fn report(found: &RunResult, options: &Options, args: &Args) {
+    let Some(failure) = &found.failure else { return };
     println!("seed {} fails: {}", found.seed, failure.message);
     println!("  replay: {}", replay(found.seed, options, args));
     // The playground shows neither forced faults nor the second cluster of a seed.
@@ -201,7 +202,6 @@ fn report(found: &RunResult, options: &Options, args: &Args) -> ExitCode {
         println!("  smallest: {} ({kinds} kinds of faults)", replay(found.seed, &smallest, args));
         print_link(&smallest);
     }
-    ExitCode::FAILURE
 }
 
 /// Returns the link that opens a failing seed in the playground, and the command that serves it.

@@ -413,7 +413,7 @@ mod tests {
     /// Flow control relies on this estimate.
     #[test]
     fn the_cost_approximates_the_encoded_size() {
-        let written = |configuration: &Configuration| postcard::to_allocvec(configuration).unwrap().len();
+        let written = |configuration: &Configuration| postcard::to_vec(configuration).unwrap().len();
         let three =
             Configuration::with_addresses(["a", "bc", "def"].map(|name| (id(name), "h:12000".into())));
         let mut named = of(Configuration::MAX_MEMBERS);

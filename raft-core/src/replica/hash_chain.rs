@@ -163,7 +163,7 @@ fn payload_words(payload: &Payload) -> [u64; 6] {
 /// The hash of a configuration in the encoding that the log uses.
 fn members_word(configuration: &Configuration) -> u64 {
     // Invariant: postcard fails only on a full buffer or a sequence of unknown length, and neither occurs.
-    hash::of_bytes(&postcard::to_allocvec(configuration).expect("a configuration can always be encoded"))
+    hash::of_bytes(&postcard::to_vec(configuration).expect("a configuration can always be encoded"))
 }
 
 #[inline]

@@ -97,7 +97,7 @@ mod tests {
             (Extension::SyncTime(100), &[1, 1, b'+', 4, 100]),
         ] {
             let records = DiskRecords { extension: Some(Box::new(extension)), ..DiskRecords::default() };
-            assert_eq!(postcard::to_allocvec(&records).unwrap(), bytes);
+            assert_eq!(postcard::to_vec(&records).unwrap(), bytes);
             assert_eq!(postcard::from_bytes(bytes), Ok(records));
         }
     }
@@ -114,7 +114,7 @@ mod tests {
             committed: entry(9, 3),
         }));
         let bytes = [1, 0, 1, 4, 1, 3, 5, 7, 2, 9, 3];
-        assert_eq!(postcard::to_allocvec(&records).unwrap(), bytes);
+        assert_eq!(postcard::to_vec(&records).unwrap(), bytes);
         assert_eq!(postcard::from_bytes(&bytes), Ok(records));
     }
 }

@@ -215,7 +215,7 @@ mod tests {
         for is_cancelled_early in [true, false] {
             let mut batcher = ReplyBatcher::default();
             let mut waiting = answer(&mut batcher, 3);
-            let first = Some(waiting.remove(0)).filter(|_| !is_cancelled_early);
+            let first = (!is_cancelled_early).then_some(waiting.remove(0));
             batcher.flush(Time::ZERO);
             drop(first);
             assert_eq!(arrived(&waiting), [true, true]);

@@ -114,7 +114,8 @@ class _Container:
     __hash__ = object.__hash__
 
     def __iter__(self) -> Iterator[Any]:
-        return iter(self._plain())
+        items: Iterable[Any] = self._plain()
+        return iter(items)
 
     def __len__(self) -> int:
         return len(self._data)

@@ -56,7 +56,7 @@ impl StateMachine for WriteList {
 
     fn freeze(&mut self) {
         // The first byte of a piece must not be one that the replica reserves.
-        self.frozen = Some(postcard::to_allocvec(&(0u8, &self.applied)).expect("numbers").into());
+        self.frozen = Some(postcard::to_vec(&(0u8, &self.applied)).expect("numbers").into());
     }
 
     fn next_piece(&mut self) -> Option<Bytes> {

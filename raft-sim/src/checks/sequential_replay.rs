@@ -55,7 +55,7 @@ fn replay(base: EntryId, entries: &[Entry], files: &mut Files, objects: &Objects
     let Ok(Recovery::Found(mut found)) = recover(&disk.seen(), &id, LOG) else {
         panic!("a new log is readable")
     };
-    let snapshot = Some(base).filter(|_| base != EntryId::default());
+    let snapshot = (base != EntryId::default()).then_some(base);
     if let Some(EntryId { index, term }) = snapshot {
         let _ = found.writer.append(&[Record::Snapshot { index, term }]);
     }

@@ -95,7 +95,7 @@ impl World {
             leader_commit: LogIndex::ZERO,
             round,
         });
-        let message = Bytes::from(postcard::to_allocvec(&heartbeat).expect("a message that can be written"));
+        let message = Bytes::from(postcard::to_vec(&heartbeat).expect("a message that can be written"));
         let packet = Packet { incarnation: self.nodes[LEADER].incarnation, message, release_known: true };
         let arrival = self.now + self.way();
         for to in 0..LEADER {

@@ -26,7 +26,7 @@ impl World {
     /// Sends a message in its encoded form, as real nodes do.
     pub(super) fn transmit(&mut self, from: usize, to: &NodeId, message: &Message) {
         let to = self.host_of(from, to);
-        let bytes = Bytes::from(postcard::to_allocvec(message).expect("a message that can be written"));
+        let bytes = Bytes::from(postcard::to_vec(message).expect("a message that can be written"));
         self.trace.note_bytes(&bytes);
         self.counts.messages += 1;
         self.capture(|timeline| timeline.sends(from, to, message));

@@ -137,14 +137,14 @@ impl World {
         node.was_rolled_back = true;
         // As the manual says for the initial member of a cluster that has grown.
         node.peer_list.take_if(|_| self.plan.servers == 1 && loss != RollbackLoss::Nothing);
-        node.missing = Some(known.unwrap_or(node.incarnation)).filter(|_| is_noticed);
+        node.missing = is_noticed.then_some(known.unwrap_or(node.incarnation));
         node.disk = copy.disk.copy(true);
         // The simulator knows what a release cannot read only for the first release.
         if copy.release == Level::FIRST || copy.release > node.release {
             node.release = copy.release;
         }
         node.restored =
-            Some(UndetectedRollback { copy, restarts: 0 }).filter(|_| loss == RollbackLoss::Remembered);
+            (loss == RollbackLoss::Remembered).then_some(UndetectedRollback { copy, restarts: 0 });
         if self.faults.dice(Fault::GoneBack).one_in(2) {
             // Nobody can tell it of the rollback for a while.
             self.isolate(Fault::GoneBack, at, 2500);

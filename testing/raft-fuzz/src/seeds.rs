@@ -66,7 +66,7 @@ fn snapshots() -> Vec<Vec<u8>> {
 
 /// Encodes a frame's payload: the version, then the records.
 fn payload(records: &[Record]) -> Vec<u8> {
-    let encode = |record: &Record| postcard::to_allocvec(record).expect("a record can always be encoded");
+    let encode = |record: &Record| postcard::to_vec(record).expect("a record can always be encoded");
     [vec![1], records.iter().flat_map(encode).collect()].concat()
 }
 

@@ -114,9 +114,9 @@ fn run_corrupted(input: &[u8]) {
     let Some((edits, draft)) = rest.split_at_checked(3 * usize::from(edits % 4)) else { return };
     let sound = written(&pieces(draft));
     let mut file = sound.clone();
-    for edit in edits.chunks_exact(3) {
-        let at = usize::from(u16::from_le_bytes([edit[0], edit[1]])) % file.len();
-        file[at] ^= edit[2];
+    for &[low, high, mask] in edits.as_chunks().0 {
+        let at = usize::from(u16::from_le_bytes([low, high])) % file.len();
+        file[at] ^= mask;
     }
     file.truncate(sound.len() - usize::from(cut) % 8);
     match read(&file, 1 + usize::from(cut)) {

@@ -130,7 +130,7 @@ fn length_of(content: usize) -> [u8; 4] {
 
 /// Appends an encoded head.
 pub fn encode(head: &impl Serialize, out: &mut Vec<u8>) {
-    *out = postcard::to_extend(head, std::mem::take(out)).expect("encoding into memory");
+    postcard::to_extend(head, out).expect("encoding into memory");
 }
 
 #[cfg(test)]

@@ -36,7 +36,6 @@ impl SelectedKeys {
     }
 
     /// Returns the keys in order. One that has a lease comes with the time that this had left.
-    #[must_use]
     pub fn items(&self) -> Box<dyn Iterator<Item = (KeyValue, Option<Duration>)> + '_> {
         let SnapshotRestorer { items, leases, .. } = &self.0;
         Box::new(items.iter().map(|stored| (stored.key_value(), stored.lease.map(|id| leases.remaining(id)))))

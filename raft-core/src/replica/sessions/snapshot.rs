@@ -267,7 +267,7 @@ mod tests {
         let reported = pieces(&mut sessions);
         let client = |name: &str| ClientId::new(name.as_bytes()).unwrap();
         let piece = |sessions: &[(ClientId, SessionByLastUse)]| {
-            let encoded = sessions.iter().flat_map(|session| postcard::to_allocvec(session).unwrap());
+            let encoded = sessions.iter().flat_map(|session| postcard::to_vec(session).unwrap());
             Bytes::from([VERSION].into_iter().chain(encoded).collect::<Vec<u8>>())
         };
         let open = |index| (LogIndex(index), Session::Numbered { floor: 1, executed: Default::default() });

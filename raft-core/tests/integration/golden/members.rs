@@ -19,7 +19,7 @@ pub(crate) fn configuration(members: &[(usize, Member)], outgoing: &[usize]) -> 
     let members: BTreeMap<NodeId, Member> =
         members.iter().map(|(number, member)| (node(*number), member.clone())).collect();
     let outgoing: BTreeSet<NodeId> = outgoing.iter().copied().map(node).collect();
-    let bytes = postcard::to_allocvec(&(members, outgoing)).expect("encoding into memory");
+    let bytes = postcard::to_vec(&(members, outgoing)).expect("encoding into memory");
     postcard::from_bytes(&bytes).expect("a configuration is these two")
 }
 

@@ -70,7 +70,7 @@ struct Segment {
 
 impl Segment {
     fn encode(&self) -> Vec<u8> {
-        let mut bytes = postcard::to_allocvec(self).expect("all its sequences have a length");
+        let mut bytes = postcard::to_vec(self).expect("all its sequences have a length");
         bytes.extend(crc32c(&bytes).to_le_bytes());
         bytes
     }

@@ -114,7 +114,7 @@ fn configuration_with(name: &str, member: Member) -> Payload {
     // In the log, a configuration is its members and the voters that leave.
     let members =
         BTreeMap::from([(id("a"), Member::default()), (id("b"), Member::default()), (id(name), member)]);
-    let encoded = postcard::to_allocvec(&(members, BTreeSet::<NodeId>::new())).unwrap();
+    let encoded = postcard::to_vec(&(members, BTreeSet::<NodeId>::new())).unwrap();
     Payload::Configuration(Box::new(postcard::from_bytes(&encoded).unwrap()))
 }
 

@@ -36,7 +36,7 @@ pub(crate) enum FrameError {
     #[error("a message does not match its checksum")]
     Checksum,
     #[error("a message cannot be read: {0}")]
-    Unreadable(postcard::Error),
+    Unreadable(postcard::DeserializerError<postcard::UnexpectedEnd, std::convert::Infallible>),
 }
 
 /// Appends a message to the output buffer.

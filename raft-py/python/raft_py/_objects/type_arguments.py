@@ -64,7 +64,7 @@ def type_arguments(part: Any) -> list[type]:
     while pending:
         hint = pending.pop()
         pending += get_args(hint)
-        kind = get_origin(hint) or hint
+        kind: Any = get_origin(hint) or hint
         if is_encodable_class(kind) and kind not in found:
             found.append(kind)
             pending += field_types(kind).values()

@@ -55,7 +55,8 @@ async fn answer(mut stream: TcpStream, node: &Raft<Types>) -> io::Result<()> {
 }
 
 async fn send(stream: &mut TcpStream, message: &impl Serialize) -> io::Result<()> {
-    let mut bytes = postcard::to_extend(message, vec![0; 4]).map_err(io::Error::other)?;
+    let mut bytes = vec![0; 4];
+    postcard::to_extend(message, &mut bytes).map_err(io::Error::other)?;
     let length = u32::try_from(bytes.len() - 4).map_err(io::Error::other)?;
     bytes[..4].copy_from_slice(&length.to_le_bytes());
     stream.write_all(&bytes).await

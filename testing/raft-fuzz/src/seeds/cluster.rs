@@ -69,7 +69,7 @@ impl Cluster {
     fn deliver_all(&mut self) {
         for _ in 0..500 {
             let Some((from, to, message)) = self.wires.pop_front() else { return };
-            let payload = postcard::to_allocvec(&message).expect("a message can always be encoded");
+            let payload = postcard::to_vec(&message).expect("a message can always be encoded");
             push(&mut self.heard[to], ChunkKind::Payload.byte(seen_as(from, to)), &payload);
             let from = u8::try_from(from).expect("small");
             self.step(to, Event::Received { from: member(from), incarnation: incarnation(from), message });

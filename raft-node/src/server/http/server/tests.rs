@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use hyper::StatusCode;
 use hyper::http::request::Parts;
 use hyper_util::rt::TokioIo;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::io::AsyncWriteExt as _;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
