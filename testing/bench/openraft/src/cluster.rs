@@ -10,21 +10,23 @@ use tokio::net::TcpListener;
 use crate::network::{self, Network};
 use crate::storage::{Log, Map, Types};
 
+pub(crate) type Node = Raft<Types, Map>;
+
 /// Starts the nodes. Returns the leader and its state machine.
 ///
 /// # Errors
 /// If a node refuses to start, or none leads in time.
-pub(crate) async fn start() -> Result<(Raft<Types>, Map), String> {
+pub(crate) async fn start() -> Result<(Node, Map), String> {
     let config = Config {
         // On a busy host too, the leader remains.
         election_timeout_min: 3000,
         election_timeout_max: 4000,
-        // A call may take as long.
+        // A heartbeat may take as long.
         heartbeat_interval: 1000,
-        // Snapshots are rare, and a follower that lags gets entries.
+        // Snapshots are rare. A follower that lags gets entries: openraft purges none that it must send.
         snapshot_policy: SnapshotPolicy::LogsSinceLast(50_000),
-        replication_lag_threshold: 100_000,
         purge_batch_size: 1024,
+        // By default, openraft batches the writes that wait, and delays none for it.
         ..Config::default()
     };
     let config = Arc::new(config.validate().map_err(|error| error.to_string())?);
@@ -50,5 +52,8 @@ pub(crate) async fn start() -> Result<(Raft<Types>, Map), String> {
     leader.initialize(BTreeSet::from([0, 1, 2])).await.map_err(|error| error.to_string())?;
     let elections = leader.wait(Some(Duration::from_secs(10)));
     elections.current_leader(0, "the first node leads").await.map_err(|error| error.to_string())?;
+    // A leader rejects writes until a quorum has acknowledged it.
+    let first_entry = elections.applied_index_at_least(Some(1), "the leader's first entry is applied");
+    first_entry.await.map_err(|error| error.to_string())?;
     Ok((leader, map))
 }

@@ -8,13 +8,14 @@ mod storage;
 
 use std::process::ExitCode;
 
-use openraft::Raft;
+use cluster::Node;
+use openraft::ReadPolicy;
 use raft_bench::args::{Args, Operation};
 use raft_bench::load::{self, Caller};
 use raft_bench::program_with_nodes;
 use raft_bench::values::{ValueGenerator, key};
 use serde_json::Value;
-use storage::{Map, Types, Write};
+use storage::{Map, Write};
 use tokio::runtime::Builder;
 
 fn main() -> ExitCode {
@@ -39,7 +40,7 @@ async fn run(args: Args) -> Result<Value, String> {
 
 /// One of the callers of the leader.
 struct OpenraftCaller {
-    leader: Raft<Types>,
+    leader: Node,
     map: Map,
     operation: Operation,
     values: ValueGenerator,
@@ -53,7 +54,8 @@ impl Caller for OpenraftCaller {
             let write = Write { key: key.into(), value: self.values.value().into() };
             return self.leader.client_write(write).await.map(drop).map_err(|error| error.to_string());
         }
-        self.leader.ensure_linearizable().await.map_err(|error| error.to_string())?;
+        // A quorum confirms each read. `LeaseRead` would rely on clocks instead.
+        self.leader.ensure_linearizable(ReadPolicy::ReadIndex).await.map_err(|error| error.to_string())?;
         match self.map.get(&key) {
             Some(value) if value.len() == self.values.value().len() => Ok(()),
             _ => Err("an answer without the value".to_owned()),
