@@ -22,7 +22,7 @@ import sys
 import threading
 from bisect import insort
 from collections import deque
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from types import FrameType, MappingProxyType
 from typing import Any, TypeVar, cast, overload
 
