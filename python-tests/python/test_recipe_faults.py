@@ -33,6 +33,7 @@ from raft_py import (
     RaftNode,
     Semaphore,
 )
+from raft_py._kv.recipe_io import BlockingIo
 from raft_py._kv.requests import Request
 from raft_py._recipes import shared_queue
 
@@ -219,7 +220,7 @@ def test_ctrl_c_at_any_moment_leaves_no_lock_without_an_owner(node: RaftNode) ->
 def test_ctrl_c_at_any_moment_leaves_no_place_at_a_gate(node: RaftNode) -> None:
     files = "local_waiting.py", "shared_queue.py"
     semaphore = Semaphore(node, "s", 2, TTL)
-    queue = shared_queue.shared_queue(node._backend, "s/", 2)
+    queue = shared_queue.shared_queue(BlockingIo(node), "s/", 2)
     with Semaphore(node, "s", 2, TTL):  # A contender that is alone skips the gate.
         for step in itertools.count():
             if not _is_interrupted(semaphore.acquire, step, files):
