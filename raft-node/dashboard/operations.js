@@ -41,7 +41,7 @@ export class Operations {
   #isTypeChosen = false;
   /** Whether the user has selected a format since a value was last loaded or written. */
   #isFormatChosen = false;
-  /** The `kind` and `asBytes` that the form had before it adopted the type of a stored value, if it has. */
+  /** The `kind` and `asBytes` that the form had before it adopted the stored type of `key`, if it has. */
   #ownType = null;
   /** @type {(import("./editor.js").Editable & { key: string, json: string }) | null} The value that was last loaded. */
   #loaded = null;
@@ -279,7 +279,7 @@ export class Operations {
   /** Selects the type of a stored value in the form, unless the user has chosen a type. */
   #keepType(json) {
     if (this.#isTypeChosen) return;
-    this.#ownType ??= { kind: this.#kind, asBytes: byId("as-bytes").checked };
+    this.#ownType ??= { key: this.#key, kind: this.#kind, asBytes: byId("as-bytes").checked };
     byId("as-bytes").checked = isBytes(json);
     const isDefaultFormat = this.#kind === "text" && !this.#isFormatChosen;
     if (isDefaultFormat && !["bytes", "string"].includes(kindOf(json).kind)) this.form.elements.kind.value = "json";
@@ -297,7 +297,7 @@ export class Operations {
 
   /** An adopted type does not apply to another key. */
   #restoreOwnType() {
-    if (this.#ownType === null) return;
+    if (this.#ownType === null || this.#ownType.key === this.#key) return;
     if (!this.#isFormatChosen) this.form.elements.kind.value = this.#ownType.kind;
     if (!this.#isTypeChosen) byId("as-bytes").checked = this.#ownType.asBytes;
     this.#ownType = null;
