@@ -8,9 +8,7 @@ use openraft::{Config, Raft, SnapshotPolicy};
 use tokio::net::TcpListener;
 
 use crate::network::{self, Network};
-use crate::storage::{Log, Map, Types};
-
-pub(crate) type Node = Raft<Types, Map>;
+use crate::storage::{Log, Map, Node};
 
 /// Starts the nodes. Returns the leader and its state machine.
 ///

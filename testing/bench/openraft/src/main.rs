@@ -8,14 +8,13 @@ mod storage;
 
 use std::process::ExitCode;
 
-use cluster::Node;
 use openraft::ReadPolicy;
 use raft_bench::args::{Args, Operation};
 use raft_bench::load::{self, Caller};
 use raft_bench::program_with_nodes;
 use raft_bench::values::{ValueGenerator, key};
 use serde_json::Value;
-use storage::{Map, Write};
+use storage::{Map, Node, Write};
 use tokio::runtime::Builder;
 
 fn main() -> ExitCode {

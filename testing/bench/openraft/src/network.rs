@@ -23,8 +23,7 @@ use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWrite
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::cluster::Node;
-use crate::storage::{Pairs, Types};
+use crate::storage::{Node, Pairs, Types};
 
 type Answer<T> = Result<T, RPCError<Types>>;
 

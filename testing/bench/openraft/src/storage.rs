@@ -14,6 +14,8 @@ use serde::{Deserialize, Serialize};
 
 openraft::declare_raft_types!(pub(crate) Types: D = Write, R = (), Node = EmptyNode);
 
+pub(crate) type Node = openraft::Raft<Types, Map>;
+
 /// Sets a key. openraft clones entries for each follower and for the state machine. A clone copies no text.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Write {
