@@ -85,7 +85,7 @@ impl Consensus {
         if term > self.term() || self.leader() != Some(from) {
             self.adopt_term(term.max(self.term()), Some(from), role_reason::LEADER_IS_ALIVE);
         }
-        self.admission.heard_from_leader();
+        self.admission.forget_removal();
         self.restart_election_timer();
     }
 
