@@ -27,7 +27,9 @@ class Kind(Enum):
     @classmethod
     def _missing_(cls, value):
         unknown = object.__new__(cls)
-        unknown._name_, unknown._value_ = f"UNKNOWN_{value}", value
+        unknown._value_ = value
+        if isinstance(value, str):
+            unknown._name_ = value
         return unknown
 
 
@@ -64,7 +66,16 @@ def test_scalars_are_restored():
 
 @pytest.mark.parametrize(
     "cache",
-    [[1], Order(2), "x" * 257, Kind(7), re.compile("a"), datetime(2027, 1, 6, tzinfo=ZoneInfo("UTC"))],
+    [
+        [1],
+        Order(2),
+        "x" * 257,
+        pytest.param(Kind("UNKNOWN"), id="a member with another name"),
+        pytest.param(Kind("GIFT"), id="a member with a listed name"),
+        pytest.param(Kind(7), id="a member without a name"),
+        re.compile("a"),
+        datetime(2027, 1, 6, tzinfo=ZoneInfo("UTC")),
+    ],
 )
 def test_a_record_with_another_value_keeps_none(cache):
     """A flag must not say that an omitted cache is filled."""

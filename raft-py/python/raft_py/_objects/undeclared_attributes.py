@@ -27,5 +27,6 @@ def is_scalar(value: Any) -> bool:
     if kind in (str, bytes):
         return len(value) <= _MAX_LENGTH
     if issubclass(kind, Enum) and not issubclass(kind, Flag):
-        return value.name in kind.__members__  # A restore would not find one that `_missing_` has made.
+        # A restore finds a member by its name. One that `_missing_` has made can have any name, or none.
+        return kind.__members__.get(getattr(value, "name", "")) is value
     return issubclass(kind, _SCALARS)
