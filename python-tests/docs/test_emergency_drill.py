@@ -257,11 +257,11 @@ def restore_the_backup(site: Site) -> None:
     manual(BACKUPS, "**Start all nodes with their usual settings,** in any order.")
     for host in site.hosts:
         host.start(SECOND_RELEASE, site.peers)
-    manual(BACKUPS, "The restore is complete when each node passes")
-    probe = manual(BACKUPS, "raft-server client probe ready --endpoints HOST:PORT")
+    probe = manual(BACKUPS, "raft-server client probe ready --endpoints localhost:12000")
     for host in site.hosts:
         host.await_ready()
-        site.run(probe.replace("HOST:PORT", host.address))
+        site.run(probe.replace("localhost:12000", host.address))
+    manual(BACKUPS, "The restore is complete when all nodes are ready, and are voters")
     members = manual(BACKUPS, "raft-server client members list")
     eventually(lambda: site.run(members).count(" voter  ") == 3, "all vote", 2 * TIMEOUT, 0.5)
 
