@@ -28,12 +28,12 @@ def test_the_version_is_held_until_the_last_member_drops_the_limit(make_cluster,
         assert levels(cluster) == {7}
         node.stop()
         cluster.start()
-    eventually(lambda: levels(cluster) == {9}, "the upgrade is finalized")
+    eventually(lambda: levels(cluster) == {10}, "the upgrade is finalized")
 
     cluster.arguments = [HOLD]
     cluster.wait_stored()
     cluster[0].stop()
-    assert levels(cluster.start()) == {9}
+    assert levels(cluster.start()) == {10}
     assert "held" not in cluster[0].why()["summary"]
     assert "cannot lower it" in cluster[0].log_text()
 

@@ -7,7 +7,7 @@ STREAM = {
     "raft-node": "node_1",
     "raft-to": "node_0",
     "raft-incarnation": "1",
-    "raft-level": "9",
+    "raft-level": "10",
 }
 VOTE = {"term": 0, "candidate_id": "node_1", "last_log_index": 0, "last_log_term": 0}
 APPEND = {

@@ -218,8 +218,8 @@ pub const SETTINGS: &[Setting] = &[
          none]",
     ),
     option("max-cluster-version", Some("N"), set_max_cluster_version).for_a_node(
-        "Hold the cluster version at N or below, so that an upgrade can be rolled back; release 0.12.0 has \
-         version 8, and 0.13.0 has version 9 [default: none]",
+        "Hold the cluster version at N or below, so that an upgrade can be rolled back; release 0.13.0 has \
+         version 9, and 0.14.0 has version 10 [default: none]",
     ),
     option("replace", Some("NODE_ID"), set_replace).for_a_node(
         "With --join: take the place of this failed voter, which is removed [default: none]",
