@@ -62,6 +62,16 @@ def test_only_a_backup_has_the_ttl_of_a_deleted_key(client_cli: Cli, tmp_path: P
     done = client_cli.run("export", "--revision", str(revision - 1))
     assert [(record["key"], record["lease"]) for record in json.loads(done.out)] == [("leased", lease)]
     assert "left out 1 key whose TTL or lease has ended" in done.err
+    assert done.code == 0
+
+
+def test_an_undo_that_can_restore_nothing_fails(client_cli: Cli) -> None:
+    client_cli.ok("set", "ttl", "1", "--ttl", "10m")
+    before = str(client_cli.json("delete", "--all")["revision"] - 1)
+    done = client_cli.run("export", "--revision", before)
+    assert (done.code, json.loads(done.out)) == (1, [])
+    assert "--from-backup" in done.err
+    assert client_cli.json("export", "other/", "--revision", before) == []
 
 
 @pytest.mark.full

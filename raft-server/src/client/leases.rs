@@ -1,10 +1,10 @@
 //! `client lease` and `client ttl`.
 
 use std::io::IsTerminal as _;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use raft_node::kv::Refusal;
-use raft_node::store::{LeaseId, LeaseInfo, Range, Store, Value};
+use raft_node::store::{KeyValue, LeaseId, LeaseInfo, Range, Store, Value};
 use serde_json::json;
 
 use super::args::{LeaseArg, LeaseCommand, OutputFormat};
@@ -84,14 +84,37 @@ pub(super) async fn resolve(store: &Store, lease: LeaseArg) -> Result<LeaseId, F
     }
 }
 
+/// Reads one key, and its lease if it has one. That takes two requests, between which another write of the
+/// key can end the lease. It then reads both again.
+pub(super) async fn entry_with_lease(
+    store: &Store,
+    key: Range,
+) -> Result<Option<(KeyValue, Option<LeaseInfo>)>, Failure> {
+    let began = Instant::now();
+    loop {
+        let Some(entry) = store.range(key.clone()).await?.items.pop() else { return Ok(None) };
+        let Some(lease) = entry.lease else { return Ok(Some((entry, None))) };
+        if let Some(info) = store.lease_info(lease).await? {
+            return Ok(Some((entry, Some(info))));
+        }
+        if began.elapsed() > store.timeout() {
+            let name = format::key_word(&entry.key);
+            return Err(Failure::unavailable(format!(
+                "cannot read the TTL of {name}, because writes keep replacing it: retry with a longer \
+                 --timeout"
+            )));
+        }
+    }
+}
+
 /// Prints the remaining TTL of a key.
 pub(super) async fn print_ttl(store: &Store, key: &str, output: OutputFormat) -> Result<(), Failure> {
-    let entry = store.range(Range::new(key).keys_only()).await?.items.pop().ok_or_else(|| not_found(key))?;
-    let Some(lease) = entry.lease else {
+    let (_, lease) =
+        entry_with_lease(store, Range::new(key).keys_only()).await?.ok_or_else(|| not_found(key))?;
+    let Some(info) = lease else {
         let json = json!({ "key": key, "lease": null, "ttl_ms": null, "remaining_ms": null });
         return print(&format::either(output, "none", json));
     };
-    let info = store.lease_info(lease).await?.ok_or_else(|| not_found(key))?;
     let json = format!(r#"{{"key":{},{}}}"#, json!(key), json_fields(&info));
     print(&format::either(output, seconds(info.remaining_ms), json))
 }

@@ -1,6 +1,7 @@
-//! `client export`: prints the keys of a cluster or a backup as a JSON array, with one record per line.
+//! `client export`: prints the keys of a cluster or a backup as a JSON array. Values keep their exact text.
 
-use std::collections::HashMap;
+mod lifetimes;
+
 use std::io::IsTerminal as _;
 use std::path::Path;
 
@@ -17,39 +18,59 @@ use super::stdio::{check_backup_source, warn, write_stdout};
 use super::value_type::resembles_bytes;
 use crate::failure::Failure;
 use crate::progress::Progress;
+use lifetimes::{Lifetime, Lifetimes};
 
-/// So many leases are read individually. Listing all of them is slow if the store has far more.
-const MAX_SINGLE_READS: usize = 16;
 /// The output is written once it has this size.
 const BUFFER_BYTES: usize = 64 << 10;
 
 /// Exports the keys with a prefix, all at one revision.
 pub(super) async fn from_cluster(store: &Store, prefix: &str, at: RevisionArg) -> Result<(), Failure> {
-    let mut pages = Pages::consistent(at.apply(Range::new(store::prefix(prefix))));
-    let mut leases = LeaseCache::default();
+    let range = Range::new(store::prefix(prefix));
+    let mut pages = Pages::consistent(at.apply(range.clone()));
+    let mut lifetimes = Lifetimes::new(store, range);
     let mut records = RecordWriter::new();
-    let mut without_lease = 0;
+    let mut omitted = Omitted::default();
     while let Some(page) = pages.next(store).await.map_err(explain_compaction)? {
-        for item in &page.items {
-            match item.lease {
-                None => records.add(item, None)?,
-                Some(lease) => match leases.remaining_ms(store, lease).await? {
-                    // The history has no TTLs. Without one, an import would keep the key for ever.
-                    None => without_lease += 1,
-                    ttl_ms => records.add(item, ttl_ms)?,
-                },
+        for (item, lifetime) in page.items.iter().zip(lifetimes.of_next_page(&page.items).await?) {
+            match lifetime {
+                Lifetime::Unlimited => records.add(item, None)?,
+                Lifetime::Leased { lease, remaining_ms } => records.add(item, Some((lease, remaining_ms)))?,
+                Lifetime::Unknown => omitted.unknown += 1,
+                Lifetime::Ended => omitted.ended += 1,
             }
         }
     }
+    let is_empty = records.count == 0;
     records.finish()?;
-    if without_lease > 0 && at.revision.is_some() {
-        let keys = format::key_count(without_lease);
-        warn(format!(
-            "left out {keys} whose TTL or lease has ended since that revision, as a TTL does when its key is \
-             deleted: only --from-backup can export them"
-        ));
+    match omitted.message(at) {
+        // An undo would restore nothing.
+        Some(message) if is_empty && at.revision.is_some() => return Err(Failure::general(message)),
+        Some(message) => warn(message),
+        None => {}
     }
     Ok(())
+}
+
+/// Counts the keys that an export leaves out, by their [`Lifetime`].
+#[derive(Default)]
+struct Omitted {
+    unknown: u64,
+    ended: u64,
+}
+
+impl Omitted {
+    /// An export of the latest revision does not report the keys that have ended while it ran.
+    fn message(&self, at: RevisionArg) -> Option<String> {
+        let (count, reason) = match at.revision {
+            None => (self.unknown, "whose TTL is unknown, because a write during the export has removed it"),
+            Some(_) => (
+                self.unknown + self.ended,
+                "whose TTL or lease has ended since that revision, as a TTL does when its key is deleted: \
+                 only --from-backup can export them",
+            ),
+        };
+        (count > 0).then(|| format!("left out {} {reason}", format::key_count(count)))
+    }
 }
 
 fn explain_compaction(failure: raft_node::Failure) -> Failure {
@@ -68,7 +89,7 @@ pub(super) fn from_backup(backup: &Path, prefix: &str) -> Result<(), Failure> {
     let keys = read_backup_keys(backup, Keys::starting_with(prefix.as_bytes())).map_err(Failure::general)?;
     let mut records = RecordWriter::new();
     for (item, ttl) in keys.items() {
-        records.add(&item, ttl.map(|ttl| ttl.as_millis() as u64))?;
+        records.add(&item, item.lease.zip(ttl.map(|ttl| ttl.as_millis() as u64)))?;
     }
     records.finish()
 }
@@ -86,8 +107,8 @@ impl RecordWriter {
         RecordWriter { json: b"[".to_vec(), count: 0, progress }
     }
 
-    /// `ttl_ms` is the remaining time of the key's lease, if it has one.
-    fn add(&mut self, item: &KeyValue, ttl_ms: Option<u64>) -> Result<(), Failure> {
+    /// `lease` is the lease to export, with its remaining milliseconds.
+    fn add(&mut self, item: &KeyValue, lease: Option<(LeaseId, u64)>) -> Result<(), Failure> {
         let json = &mut self.json;
         json.extend_from_slice(if self.count == 0 { b"\n{" } else { b",\n{" });
         push_key(json, &item.key);
@@ -98,7 +119,7 @@ impl RecordWriter {
                 json.extend_from_slice(br#","type":"json""#);
             }
         }
-        if let (Some(ttl_ms), Some(lease)) = (ttl_ms, item.lease) {
+        if let Some((lease, ttl_ms)) = lease {
             json.extend_from_slice(br#","ttl_ms":"#);
             push_number(json, ttl_ms.max(1));
             // The ID is a string, because many tools round large numbers.
@@ -126,29 +147,5 @@ impl RecordWriter {
         write_stdout(&self.json).map_err(|error| Failure::cannot_write("the export", &error))?;
         self.json.clear();
         Ok(())
-    }
-}
-
-/// Looks up the leases of many keys, without a request for each.
-#[derive(Debug, Default)]
-struct LeaseCache {
-    remaining_ms: HashMap<u64, Option<u64>>,
-    has_listed: bool,
-}
-
-impl LeaseCache {
-    /// Returns `None` if the lease has ended.
-    async fn remaining_ms(&mut self, store: &Store, lease: LeaseId) -> Result<Option<u64>, Failure> {
-        let known = &mut self.remaining_ms;
-        if !self.has_listed && !known.contains_key(&lease.0) {
-            if known.len() < MAX_SINGLE_READS {
-                known.insert(lease.0, store.lease_info(lease).await?.map(|info| info.remaining_ms));
-            } else {
-                let all = store.list_leases().await?;
-                known.extend(all.iter().map(|info| (info.lease.0, Some(info.remaining_ms))));
-                self.has_listed = true;
-            }
-        }
-        Ok(known.get(&lease.0).copied().flatten())
     }
 }
