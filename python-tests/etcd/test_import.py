@@ -327,6 +327,35 @@ def test_tls_errors_of_etcd_are_explained(answer: bytes, advice: str) -> None:
     assert advice in done.err
 
 
+@pytest.mark.parametrize(
+    "answer", [b"", b"HTTP/1.0 400 No\r\n\r\nClient sent an HTTP request to an HTTPS server"]
+)
+def test_no_password_goes_in_clear_text_to_a_port_with_tls(answer: bytes) -> None:
+    bodies = []
+
+    class Etcd(BaseHTTPRequestHandler):
+        def do_POST(self) -> None:
+            bodies.append(self.rfile.read(int(self.headers["content-length"])))
+            self.wfile.write(answer)
+
+    with HTTPServer(("127.0.0.1", 0), Etcd) as etcd:
+        threading.Thread(target=etcd.serve_forever, args=[0.01]).start()
+        address = f"127.0.0.1:{etcd.server_port}"
+        options = [
+            "--from-etcd",
+            address,
+            "--endpoints",
+            address,
+            "--user",
+            "root:s3cret",
+            "--timeout",
+            "500",
+        ]
+        eventually(lambda: raft_server("import", *options).code != 0 and bodies, "a request has arrived")
+        etcd.shutdown()
+    assert not [body for body in bodies if b"s3cret" in body]
+
+
 @pytest.mark.full
 def test_a_cluster_with_tls_needs_its_ca(make_cluster: MakeCluster) -> None:
     source = make_source(make_cluster, 1)
