@@ -37,8 +37,6 @@ pub(super) async fn run(
     if matches_json && ValueType::of(&value) == ValueType::String {
         value = input.parse("the value", Some(ValueType::Json), None).unwrap_or(value);
     }
-    // Nodes up to release 0.12.0 accept JSON that stands for bytes.
-    raft_common::api::value::check(&value).map_err(|error| Failure::usage(format!("the value {error}")))?;
     let may_exist = current.is_some() || (explicit.is_some() && !change.if_absent);
     let removed_lease = match may_exist && change.ttl.is_none() && change.lease.is_none() {
         true => lease_of(&remaining(), key).await?,
