@@ -1,8 +1,9 @@
-"""`client du`, `keys --count` and `--limit`, and `delete` with several keys."""
+"""`client du`, `keys --count` and `--limit`, and `delete` with several keys or `--dry-run`."""
 
 import json
 
 import pytest
+from raft_harness.cli import CommandResult
 from raft_harness.cli_fixtures import Cli
 
 
@@ -62,3 +63,14 @@ def test_several_keys_are_deleted_at_once(client_cli: Cli) -> None:
     assert partly.out.startswith("count 1, ")
     assert 'key "a" not found; 2 keys in all were not found' in partly.err
     assert client_cli.ok("keys") == "f\n"
+
+
+def test_a_dry_run_lists_the_keys_and_deletes_nothing(client_cli: Cli) -> None:
+    fill(client_cli, ["a/1", "a/2", "b"])
+    done = client_cli.run("delete", "--prefix", "a/", "--dry-run")
+    assert done == CommandResult(0, "a/1\na/2\n", "raft-server: would delete 2 keys\n")
+    everything = client_cli.run("delete", "--all", "--dry-run", "--output", "json")
+    assert json.loads(everything.out) == {"keys": ["a/1", "a/2", "b"]}
+    for keys in (["b"], ["b", "a/1"]):
+        assert "needs --prefix" in client_cli.run("delete", *keys, "--dry-run").one_line_error()
+    assert client_cli.ok("keys") == "a/1\na/2\nb\n"

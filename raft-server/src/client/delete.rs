@@ -7,12 +7,12 @@ use raft_node::FailureCode;
 use raft_node::store::{self, IntoKeys, Op, OperationResult, Range, Revision, Store, Txn};
 use serde_json::json;
 
-use super::args::{DeleteArgs, OutputFormat};
+use super::args::{DeleteArgs, OutputFormat, RevisionArg};
 use super::format;
-use super::read::explain_wildcard;
+use super::read::{explain_wildcard, read_keys};
 use super::selection::{Selection, decode_key, not_found};
 use super::stdio::{fail_with_json, print};
-use crate::failure::Failure;
+use crate::failure::{Failure, print_notice};
 use crate::progress::Progress;
 
 /// The size of a batch, if one request cannot delete all keys.
@@ -22,7 +22,10 @@ const NAMED_KEYS: usize = 256;
 
 /// Deletes the selected keys.
 pub(super) async fn run(store: &Store, args: DeleteArgs, output: OutputFormat) -> Result<(), Failure> {
-    let DeleteArgs { keys, more_keys } = args;
+    let DeleteArgs { keys, more_keys, dry_run } = args;
+    if dry_run {
+        return preview(store, keys.selection()?, output).await;
+    }
     if !more_keys.is_empty() {
         let decode = |key: String| if keys.base64 { decode_key(&key) } else { Ok(key.into_bytes()) };
         let all: Result<_, _> = keys.key.into_iter().chain(more_keys).map(decode).collect();
@@ -46,6 +49,17 @@ pub(super) async fn run(store: &Store, args: DeleteArgs, output: OutputFormat) -
         }
         Selection::Prefix(prefix) => delete_prefix(store, &prefix, output).await,
     }
+}
+
+/// Prints the keys that would be deleted as `keys` does, and their number on stderr.
+async fn preview(store: &Store, selection: Selection, output: OutputFormat) -> Result<(), Failure> {
+    let Selection::Prefix(prefix) = selection else {
+        return Err(Failure::usage("--dry-run needs --prefix or --all: to check a single key, use get"));
+    };
+    let keys = read_keys(store, &prefix, RevisionArg { revision: None }, None).await?;
+    let printed = print(&format::keys(&keys, output));
+    print_notice(format!("would delete {}", format::key_count(keys.len() as u64)));
+    printed
 }
 
 /// Deletes keys atomically. As with one key, it is a failure if one does not exist.
