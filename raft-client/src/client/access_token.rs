@@ -1,8 +1,6 @@
 //! Access tokens, and loading them from the environment or a file.
 
 use std::fmt;
-use std::fs::File;
-use std::io::Read as _;
 use std::path::Path;
 use std::str::FromStr;
 
@@ -10,12 +8,10 @@ use hyper::header::HeaderValue;
 
 use raft_common::system::secrets::shown_path;
 use raft_common::system::setting_text::{self, trim_path, trim_setting};
-use raft_common::system::text;
+use raft_common::system::{setting_file, text};
 
 /// The longest token.
 const MAX_LEN: usize = 512;
-/// The maximum number of bytes to read from a token file.
-const MAX_FILE: u64 = 64 << 10;
 
 /// An access token: 1 to 512 visible ASCII characters. `Debug` and errors do not show it.
 #[derive(Clone, PartialEq, Eq)]
@@ -58,11 +54,10 @@ impl Token {
     }
 
     fn in_file(path: &Path, origin: String) -> Result<Token, TokenError> {
-        let mut bytes = Vec::new();
-        let read = File::open(path).and_then(|file| file.take(MAX_FILE).read_to_end(&mut bytes));
-        if let Err(error) = read {
-            return Err(TokenError { origin, reason: format!("cannot be read: {error}") });
-        }
+        let bytes = match setting_file::read(path) {
+            Ok(bytes) => bytes,
+            Err(error) => return Err(TokenError { origin, reason: format!("cannot be read: {error}") }),
+        };
         match text::decode(&bytes) {
             Ok(text) if text.trim_start().starts_with('{') => Token::read(&text, &origin),
             Ok(text) => {

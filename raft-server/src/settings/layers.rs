@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use raft_common::system::secrets::shown;
 use raft_common::system::setting_text::trim_setting;
-use raft_common::system::text;
+use raft_common::system::{setting_file, text};
 
 use super::file::read_file;
 use super::{CONFIG, SETTINGS};
@@ -53,7 +53,7 @@ impl SettingLayers {
     ) -> Result<SettingLayers, SettingsError> {
         let layers = SettingLayers::without_file(flags, variable)?;
         let named = layers.effective_value(CONFIG).is_some();
-        match std::fs::read(&layers.path) {
+        match setting_file::read(&layers.path) {
             Ok(bytes) => {
                 let text =
                     text::decode(&bytes).map_err(|reason| format!("{} {reason}", layers.path.display()))?;

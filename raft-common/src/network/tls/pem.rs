@@ -7,7 +7,7 @@ use rustls::pki_types::pem::{Error, PemObject as _};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 use super::files::TlsError;
-use crate::system::text;
+use crate::system::{setting_file, text};
 
 const CORRUPT: &str = "its PEM is corrupt or incomplete: each BEGIN and END marker needs a line of its own, \
     without indentation or tabs. If lines are missing, copy the file again";
@@ -45,7 +45,7 @@ pub fn private_key(file: &Path) -> Result<PrivateKeyDer<'static>, TlsError> {
 }
 
 fn read(file: &Path) -> Result<String, TlsError> {
-    let bytes = std::fs::read(file).map_err(|error| unreadable(file, &error.to_string()))?;
+    let bytes = setting_file::read(file).map_err(|error| unreadable(file, &error.to_string()))?;
     // PEM itself is ASCII, but comments around it may be in any encoding.
     let text = text::decode(&bytes).unwrap_or_else(|_| String::from_utf8_lossy(&bytes));
     // Concatenated files have a byte-order mark each.

@@ -9,7 +9,7 @@ use std::path::Path;
 use hyper::header::HeaderValue;
 use raft_common::system::secrets::is_created_token;
 use raft_common::system::setting_text::trim_setting;
-use raft_common::system::text;
+use raft_common::system::{setting_file, text};
 use raft_core::types::NodeId;
 use ring::hmac::{HMAC_SHA256, Key, sign, verify};
 
@@ -45,7 +45,7 @@ impl NodeTokens {
     /// When the file cannot be read, contains no token, or one that is too short.
     pub(super) fn from_file(file: &Path) -> Result<NodeTokens, StartError> {
         let unusable = |reason: String| StartError::TokenFile { file: file.to_owned(), reason };
-        let bytes = std::fs::read(file).map_err(|error| unusable(format!("cannot be read: {error}")))?;
+        let bytes = setting_file::read(file).map_err(|error| unusable(format!("cannot be read: {error}")))?;
         let text = text::decode(&bytes).map_err(|error| unusable(error.to_string()))?;
         let mut secrets = Vec::new();
         for (number, line) in (1..).zip(text.lines()).filter(|(_, line)| !trim_setting(line).is_empty()) {
