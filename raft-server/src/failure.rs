@@ -15,6 +15,9 @@ pub(crate) const EXIT_UNAVAILABLE: u8 = 3;
 /// A second signal interrupted the stop. Shells report the same code for commands that Ctrl-C ended.
 pub(crate) const EXIT_INTERRUPTED: u8 = 130;
 
+/// A message keeps so many bytes at each end.
+const KEPT_BYTES: usize = 2000;
+
 /// Why a command ends, and its exit code.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Failure {
@@ -25,9 +28,11 @@ pub(crate) struct Failure {
 }
 
 impl Failure {
-    /// Creates a failure with a message of one line.
+    /// Creates a failure with a message of one line, and of limited length.
     pub(crate) fn new(code: u8, message: impl ToString) -> Failure {
-        Failure { message: Some(one_line(&without_secrets(&message.to_string()))), ..Failure::silent(code) }
+        // Secrets are removed first, because a part of one would not be recognized.
+        let message = without_secrets(&message.to_string());
+        Failure { message: Some(one_line(&shortened(message))), ..Failure::silent(code) }
     }
 
     /// Creates a failure without a message.
@@ -120,6 +125,16 @@ pub(crate) fn print_stderr(line: &str) {
 /// Prints a message on stderr, after the program's name.
 pub(crate) fn print_notice(message: impl Display) {
     print_stderr(&format!("raft-server: {message}"));
+}
+
+/// Omits the middle of a long message, where it quotes its input. The cause and the advice are at its ends.
+fn shortened(message: String) -> String {
+    if message.len() <= 2 * KEPT_BYTES {
+        return message;
+    }
+    let start = &message[..message.floor_char_boundary(KEPT_BYTES)];
+    let end = &message[message.ceil_char_boundary(message.len() - KEPT_BYTES)..];
+    format!("{start} […] {end}")
 }
 
 /// Joins several lines into one. Escapes control characters, because the terminal could hide a part of the

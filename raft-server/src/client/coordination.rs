@@ -79,7 +79,7 @@ async fn transact(store: &Store, source: &OsStr, must_succeed: bool) -> Result<(
         let failure = Failure::general("a condition of the transaction does not hold");
         return fail_with_json(OutputFormat::Json, response, failure);
     }
-    print(&format::line(response))
+    print(&format::json_line(response))
 }
 
 /// The result of a transaction or of one of its operations, as far as [`omitted_read`] needs it.

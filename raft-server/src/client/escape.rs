@@ -37,6 +37,19 @@ pub(super) fn json(text: &str) -> String {
     cell(&text.replace(['\n', '\r', '\t'], " "))
 }
 
+/// Replaces the line breaks in JSON, or in a part of it, with spaces. Its strings have none, so it keeps its
+/// meaning. Unlike [`json`], this is fast enough for any amount of data.
+pub(super) fn json_without_line_breaks(json: &str) -> String {
+    let mut joined = String::with_capacity(json.len());
+    let mut start = 0;
+    for line_break in memchr::memchr2_iter(b'\n', b'\r', json.as_bytes()) {
+        joined.push_str(&json[start..line_break]);
+        joined.push(' ');
+        start = line_break + 1;
+    }
+    joined + &json[start..]
+}
+
 /// Returns text on one line, as for a cell of a table.
 pub(super) fn cell(text: &str) -> String {
     escaped(text, |_| false).into_owned()

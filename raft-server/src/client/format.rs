@@ -20,14 +20,19 @@ use super::args::OutputFormat;
 use super::escape;
 use crate::text_table::format_table;
 
-/// Formats a line of text, or a JSON document.
+/// Formats a line of text, or a JSON document that has no line breaks.
 pub(super) fn line(text: impl Display) -> Vec<u8> {
     format!("{text}\n").into_bytes()
 }
 
+/// Formats a JSON document as one line. Stored values and the results of objects may have line breaks.
+pub(super) fn json_line(json: impl Display) -> Vec<u8> {
+    line(escape::json_without_line_breaks(&json.to_string()))
+}
+
 /// Formats either the text or the JSON document.
 pub(super) fn either(output: OutputFormat, text: impl Display, json: impl Display) -> Vec<u8> {
-    if output == OutputFormat::Json { line(json) } else { line(text) }
+    if output == OutputFormat::Json { json_line(json) } else { line(text) }
 }
 
 pub(crate) fn key_count(count: u64) -> String {
@@ -158,7 +163,7 @@ pub(super) fn item(key: &str, item: Option<&Item>, output: OutputFormat) -> Vec<
         (Some(Item { value, revision }), OutputFormat::Json) => {
             let value = as_json(value);
             let (key, value) = (json!(key), value.trim());
-            line(format!(r#"{{"key":{key},"value":{value},"found":true,"revision":{revision}}}"#))
+            json_line(format!(r#"{{"key":{key},"value":{value},"found":true,"revision":{revision}}}"#))
         }
     }
 }
@@ -191,7 +196,7 @@ pub(super) fn state_machine_result(response: Bytes, output: OutputFormat) -> Vec
     let value = if is_json { Value::Json(response) } else { Value::Bytes(response) };
     match output {
         OutputFormat::Text => plain_text(&value),
-        OutputFormat::Json => line(format!("{{\"answer\":{}}}", to_json(&value, BytesAs::Base64))),
+        OutputFormat::Json => json_line(format!("{{\"answer\":{}}}", to_json(&value, BytesAs::Base64))),
     }
 }
 

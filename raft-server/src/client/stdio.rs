@@ -103,7 +103,7 @@ pub(super) fn fail_with_json(
 ) -> Result<(), Failure> {
     if output == OutputFormat::Json {
         // A closed stdout must not turn the exit code into 0.
-        let _ = print(&format::line(json));
+        let _ = print(&format::json_line(json));
     }
     Err(failure)
 }
