@@ -2,6 +2,7 @@
 #
 # Clients need an access token. The pods start once the Secret raft-token has the root token. The nodes have no TLS.
 # docs/operations/deployment.md shows how to create the Secret, and how to give the nodes certificates.
+# Make every change in this file: the next apply would undo `kubectl scale`, and conflict with `kubectl set env`.
 apiVersion: v1
 kind: Service
 metadata:
@@ -56,6 +57,7 @@ metadata:
   name: raft
 spec:
   serviceName: raft-members
+  # Before you change this, read "Scale up" or "Scale down" in docs/operations/deployment.md.
   replicas: 3
   # A new cluster forms only once all members have met, so none may wait for another to be ready.
   podManagementPolicy: Parallel
@@ -86,6 +88,7 @@ spec:
           args: ["$(NODE_ID)", "12000"]
           env:
             - { name: NODE_ID, valueFrom: { fieldRef: { fieldPath: metadata.name } } }
+            # With only IPv6, use "::" here, and "[::]:12100" for the metrics.
             - { name: RAFT_HOST, value: 0.0.0.0 }
             - { name: RAFT_TOKEN_FILE, value: /etc/raft-token/token }
             # Metrics and health checks, without a token.

@@ -131,13 +131,19 @@ def test_a_stateful_set_scales_up_and_down_and_up_again(make_cluster):
         return len(verdict["voters"]), verdict["failure_tolerance"]
 
     def follow(title, expected):
-        for command in commands("operations/deployment.md", title):
-            cluster.kubectl(command)
+        steps = re.findall(r"(?ms)^```diff\n(.*?)^```|^\$ (.*?)$", section("operations/deployment.md", title))
+        assert steps
+        for diff, command in steps:
+            if diff:
+                cluster.edit(diff)
+            else:
+                cluster.kubectl(command)
         eventually(lambda: tolerance() == expected, f"voters and tolerance are {expected}")
         assert "no answer" not in status()
         return first.execute("client", "incr", "steps").out
 
     assert follow("Kubernetes", (3, 1)) == "1\n"
     assert follow("Scale up", (5, 2)) == "2\n"
-    assert follow("Scale down", (3, 1)) == "3\n"
-    assert follow("Scale up", (5, 2)) == "4\n"
+    assert follow("Upgrade the image", (5, 2)) == "3\n"
+    assert follow("Scale down", (3, 1)) == "4\n"
+    assert follow("Scale up", (5, 2)) == "5\n"

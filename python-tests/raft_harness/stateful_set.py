@@ -19,6 +19,10 @@ MANIFEST = (REPOSITORY / "packaging/kubernetes/raft.yaml").read_text()
 WITH_HOSTS = 'mount --bind hosts /etc/hosts && mount --bind nsswitch.conf /etc/nsswitch.conf && exec "$@"'
 
 
+def _variables_in(manifest: str) -> dict[str, str]:
+    return dict(re.findall(r'name: (RAFT_\w+),?\s+value: "?([^"\s]+)', manifest))
+
+
 class Pod(NamespaceNode):
     """A node with the manifest's environment."""
 
@@ -30,7 +34,9 @@ class Pod(NamespaceNode):
         self.data = self.data.with_name(self.node_id)
 
     def _server(self) -> list[str | Path]:
-        variables = self.cluster.variables.items()
+        variables = (
+            self.cluster.variables | {"RAFT_TOKEN_FILE": str(self.cluster.directory / "token")}
+        ).items()
         env = [f"{name}={value.replace('$(NODE_ID)', self.node_id)}" for name, value in variables]
         # This also creates a private mount namespace.
         inside = ["ip", "netns", "exec", self.namespace]
@@ -52,10 +58,11 @@ class StatefulSet(NamespaceCluster):
     """Its size is the maximum number of replicas."""
 
     def _make_nodes(self, size: int) -> list[Node]:
-        self.variables = dict(re.findall(r'name: (RAFT_\w+),?\s+value: "?([^"\s]+)', MANIFEST))
+        self.manifest = MANIFEST
+        self.variables = _variables_in(MANIFEST)
+        self._applied_variables = set(self.variables)
         token = secrets.token_hex(32)
         (self.directory / "token").write_text(token)
-        self.variables["RAFT_TOKEN_FILE"] = str(self.directory / "token")
         self.headers = {"authorization": f"Bearer {token}"}
         self.pods = [Pod(self, n) for n in range(size)]
         (self.directory / "nsswitch.conf").write_text("hosts: files\n")
@@ -67,6 +74,14 @@ class StatefulSet(NamespaceCluster):
         lines = (f"{pod.host} {pod.node_id}.raft-members\n" for pod in pods)
         (self.directory / "hosts").write_text("".join(lines))
 
+    def edit(self, diff: str) -> None:
+        """Replaces the removed lines of a diff in the manifest, unless it already has the added ones."""
+        removed, added = (re.findall(rf"^\{sign}(.*)", diff, re.MULTILINE) for sign in "-+")
+        (indent,) = set(re.findall(rf"^( *)(?:{removed[0]}|{added[0]})$", self.manifest, re.MULTILINE))
+        old, new = ("".join(f"{indent}{line}\n" for line in lines) for lines in (removed, added))
+        self.manifest = self.manifest.replace(old, new)
+        assert new in self.manifest
+
     def kubectl(self, line: str) -> None:
         """Emulates a command line."""
         running = {pod.node_id: pod for pod in self.pods if pod.running}
@@ -74,14 +89,15 @@ class StatefulSet(NamespaceCluster):
             case ["create", "secret", "generic", name, "--from-file=token=/dev/stdin"]:
                 assert f"secretName: {name}," in MANIFEST
             case ["apply", "-f", "packaging/kubernetes/raft.yaml"]:
-                self._scale(int(re.findall(r"replicas: (\d+)", MANIFEST)[0]))
+                self._apply()
             case ["scale", "statefulset/raft", replicas]:
                 self._scale(int(replicas.removeprefix("--replicas=")))
             case ["rollout", "status", "statefulset/raft"]:
                 for pod in running.values():
                     pod.wait_ready()
             case ["set", "env", "statefulset/raft", *changes]:
-                self._set_variables(changes)
+                kept = {name: value for name, value in self.variables.items() if f"{name}-" not in changes}
+                self._roll_out(kept | dict(change.split("=", 1) for change in changes if "=" in change))
             case ["exec", name, "--", "raft-server", *arguments]:
                 done = running[name].execute(*arguments)
                 assert done.code == 0, done
@@ -91,9 +107,18 @@ class StatefulSet(NamespaceCluster):
             case _:
                 raise AssertionError(f"this command is not emulated: {line}")
 
-    def _set_variables(self, changes: list[str]) -> None:
-        kept = {name: value for name, value in self.variables.items() if f"{name}-" not in changes}
-        self.variables = kept | dict(change.split("=", 1) for change in changes if "=" in change)
+    def _apply(self) -> None:
+        """Sets all fields of the manifest. As Kubernetes does, it keeps variables that no apply has set."""
+        wanted = _variables_in(self.manifest)
+        kept = {name: value for name, value in self.variables.items() if name not in self._applied_variables}
+        self._applied_variables = set(wanted)
+        self._scale(int(re.findall(r"replicas: (\d+)", self.manifest)[0]))
+        self._roll_out(kept | wanted)
+
+    def _roll_out(self, variables: dict[str, str]) -> None:
+        if variables == self.variables:
+            return
+        self.variables = variables
         for pod in reversed([pod for pod in self.pods if pod.running]):
             assert pod.stop() == 0
             pod.start()
