@@ -141,7 +141,6 @@ pub fn event(event: &Event) -> String {
             format!("background operation {} fails: {error}", seq.0)
         }
         Event::DiskFailed { reason } => format!("the disk fails: {reason}"),
-        Event::DiskFull { reason } => format!("the disk is full: {reason}"),
         Event::DiskHasSpace => "the disk has room again".to_owned(),
         Event::Propose { token, command: proposed, .. } => {
             format!("request {}: {}", token.0, command(proposed))

@@ -64,7 +64,8 @@ pub enum Observation {
         /// The log index of the snapshot.
         index: crate::types::LogIndex,
     },
-    /// The log cannot grow until `Event::DiskHasSpace`. Unlike `Event::DiskFull`, it has a typed cause.
+    /// The log cannot grow until `Event::DiskHasSpace`. Nothing is lost: writes continue in segments that
+    /// were prepared before, and the rest waits.
     DiskFault {
         /// The cause.
         fault: crate::disk::DiskFault,

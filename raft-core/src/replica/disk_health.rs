@@ -194,6 +194,18 @@ fn needs_nothing_stored(message: &Message) -> bool {
 }
 
 #[cfg(test)]
+impl Replica {
+    /// Reports that the disk has no space.
+    pub(super) fn fill_disk(&mut self) {
+        let reason = "no space".into();
+        self.observe(
+            self.now,
+            crate::consensus::Observation::DiskFault { fault: DiskFault::NoSpace, reason },
+        );
+    }
+}
+
+#[cfg(test)]
 mod tests {
     use alloc::boxed::Box;
     use alloc::vec::Vec;
@@ -265,7 +277,7 @@ mod tests {
     fn a_leader_with_a_full_disk_requests_a_snapshot_and_refuses_commands() {
         let mut replica = leader();
         assert_eq!(marks(&replica), 0);
-        replica.step(replica.now, Event::DiskFull { reason: "no room".into() });
+        replica.fill_disk();
         settle(&mut replica);
         assert_eq!(marks(&replica), 1);
         let command = Command { session: None, data: Bytes::new() };
@@ -294,13 +306,17 @@ mod tests {
     }
 
     #[test]
-    fn the_released_event_reports_a_missing_directory_even_on_a_full_disk() {
+    fn a_missing_directory_is_reported_even_on_a_full_disk() {
         let mut replica = leader();
-        for (reason, is_new) in [("no space", true), ("no quota", false), (DiskHealth::GONE, true)] {
-            replica.step(replica.now, Event::DiskFull { reason: reason.into() });
+        for (fault, reason, is_new) in [
+            (DiskFault::NoSpace, "no space", true),
+            (DiskFault::NoSpace, "no quota", false),
+            (DiskFault::DirectoryGone, "deleted", true),
+        ] {
+            replica.observe(replica.now, Observation::DiskFault { fault, reason: reason.into() });
             let notice = Action::Notice(Notice::DiskFull { reason: reason.into() });
             assert_eq!(replica.drain().contains(&notice), is_new, "{reason}");
-            assert_eq!(replica.disk_health().is_gone(), reason == DiskHealth::GONE);
+            assert_eq!(replica.disk_health().is_gone(), fault == DiskFault::DirectoryGone);
         }
     }
 
@@ -310,7 +326,7 @@ mod tests {
         let mut replica = leader();
         assert_eq!(replica.disk_deadline(), None);
         let mut now = replica.now;
-        replica.step(now, Event::DiskFull { reason: "no room".into() });
+        replica.fill_disk();
         settle(&mut replica);
         assert_eq!(replica.consensus.disk.snapshots_left, 1);
         assert_eq!(replica.disk_deadline(), Some(now + FULL_DISK_RETRY_INTERVAL));
@@ -327,7 +343,7 @@ mod tests {
     fn a_leader_with_a_full_disk_pauses_for_longer_than_a_transfer_may_take() {
         let mut replica = leader();
         replica.consensus.timing.election_timeout_max = FULL_DISK_RETRY_INTERVAL * 2;
-        replica.step(replica.now, Event::DiskFull { reason: "no room".into() });
+        replica.fill_disk();
         assert!(replica.consensus.disk.retry_at > replica.now + replica.disk_timeout() * 2);
     }
 

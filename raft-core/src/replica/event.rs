@@ -77,13 +77,7 @@ pub enum Event {
         /// The reason, for the operator.
         reason: String,
     },
-    /// The disk has no space to prepare the log's next segment. Nothing is lost: writes continue in segments
-    /// that were prepared before, and the rest waits until there is space.
-    DiskFull {
-        /// The reason, for the operator.
-        reason: String,
-    },
-    /// The full disk has space again.
+    /// The log can grow again, after a [`DiskFault`](crate::disk::DiskFault).
     DiskHasSpace,
     /// A client sends a command.
     Propose {

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use raft_core::consensus::{Configuration, Observation, Timing};
+use raft_core::disk::DiskFault;
 use raft_core::log::{Identity, Record, create};
 use raft_core::message::Message;
 use raft_core::parts::{Address, CompositeMachine, Object};
@@ -286,6 +287,15 @@ impl Cluster {
         if let Node { replica: Some(replica), dials: true, .. } = self.node(id) {
             replica.observe(now, observation);
         }
+    }
+
+    pub(crate) fn fill_disk(&mut self, id: &NodeId) {
+        let now = self.now;
+        if let Some(replica) = &mut self.node(id).replica {
+            let reason = "no room for a segment".to_owned();
+            replica.observe(now, Observation::DiskFault { fault: DiskFault::NoSpace, reason });
+        }
+        self.drain(id);
     }
 
     /// Executes the server's actions.

@@ -295,9 +295,7 @@ impl Scenario {
         let id = words.node(1)?;
         let cluster = self.cluster()?;
         match words.at(0)? {
-            "disk" if words.at(2)? == "full" => {
-                cluster.step(&id, Event::DiskFull { reason: "no room for a segment".to_owned() });
-            }
+            "disk" if words.at(2)? == "full" => cluster.fill_disk(&id),
             "disk" if words.at(2)? == "roomy" => cluster.step(&id, Event::DiskHasSpace),
             "disk" => {
                 cluster.node(&id).disk_answers = words.at(2)? == "answers";

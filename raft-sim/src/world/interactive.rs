@@ -259,7 +259,7 @@ impl World {
     fn fill_disk(&mut self, at: usize) {
         let was_full = std::mem::replace(&mut self.nodes[at].is_full, true);
         if !was_full && self.nodes[at].is_up() {
-            self.enqueue_event(at, Event::DiskFull { reason: "no disk space for a segment".to_owned() });
+            self.report_full_disk(at);
         }
     }
 

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use raft_core::consensus::Configuration;
+use raft_core::consensus::{Configuration, Observation};
 use raft_core::disk::BackgroundOp;
 use raft_core::entry::Entry;
 use raft_core::replica::{Event, Replica, Token};
@@ -49,8 +49,8 @@ pub(crate) struct Node {
     pub(crate) generation: u64,
     /// The commit index that the process found on its disk.
     pub(crate) stored_commit: LogIndex,
-    /// Events that the process has not handled yet.
-    pub(crate) inbox: Vec<Event>,
+    /// What the process has not handled yet.
+    pub(crate) inbox: Vec<Input>,
     /// When the process will next run, if that is scheduled.
     pub(crate) wakes_at: Option<Time>,
     pub(crate) recent_leaders: RecentLeaders,
@@ -95,6 +95,12 @@ pub(crate) struct Node {
     pub(crate) copies: Vec<ObjectReplica>,
     /// Whether the process lets its store run ahead of an object only a little, or not at all.
     pub(crate) has_short_lead: bool,
+}
+
+/// An input of a replica.
+pub(crate) enum Input {
+    Event(Event),
+    Observation(Observation),
 }
 
 /// An object in a process.

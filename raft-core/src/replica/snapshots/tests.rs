@@ -477,7 +477,8 @@ fn a_follower_retries_a_snapshot_once_its_disk_has_space() {
     let seq = follower.replica.background_io.last;
     follower.completes_background_io = true;
     follower.happens(Event::BackgroundDone { seq, outcome: Err(full) });
-    follower.happens(Event::DiskFull { reason: "no space left".into() });
+    follower.replica.fill_disk();
+    follower.happens(Event::Tick);
     exchange(&mut leader, &mut follower, u64::MAX);
     assert_eq!(follower.replica.snapshots().problem.as_deref(), Some("no space left"));
     follower.happens(Event::DiskHasSpace);

@@ -559,11 +559,13 @@ fn a_machine_without_snapshots_declines_to_take_one() {
 fn a_snapshot_is_retried_once_the_disk_has_space() {
     let mut server = Server::new(EVERY);
     server.failures = [None, Some(BackgroundErrorKind::NoRoom)].into();
-    server.happens(Event::DiskFull { reason: "no room".to_string() });
+    server.replica.fill_disk();
+    server.happens(Event::Tick);
     assert_eq!(server.replica.snapshots().problem.as_deref(), Some("as the test wants"));
     server.happens(Event::DiskHasSpace);
     assert_eq!((server.taken().len(), server.replica.snapshots().problem), (1, None));
-    server.happens(Event::DiskFull { reason: "no room".to_string() });
+    server.replica.fill_disk();
+    server.happens(Event::Tick);
     let taken = server.taken().len();
     server.happens(Event::DiskHasSpace);
     assert_eq!(server.taken().len(), taken, "one that succeeded is not taken again");

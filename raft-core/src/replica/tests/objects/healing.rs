@@ -124,7 +124,8 @@ fn a_follower_asks_its_halted_leader_for_the_leadership_if_it_can_take_over() {
     {
         let mut server = follower(Level::LATEST, false);
         if is_full {
-            server.happens(Event::DiskFull { reason: "full".into() });
+            server.replica.fill_disk();
+            server.happens(Event::Tick);
         }
         let halted = HealingMessage::LeaderHalted(LogIndex(failed_at));
         server.receive_extension(from, Extension::Healing(Term(1), halted));

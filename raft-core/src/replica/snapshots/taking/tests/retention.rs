@@ -70,7 +70,8 @@ fn a_full_disk_takes_precedence_over_the_history() {
     let mut server = restart(Server::new(EVERY));
     (0..15).for_each(|_| write_and_snapshot(&mut server, 10));
     let before = log_bytes(&server);
-    server.happens(Event::DiskFull { reason: "no room".into() });
+    server.replica.fill_disk();
+    server.happens(Event::Tick);
     assert!(log_bytes(&server) < before / 2, "{} of {before} bytes", log_bytes(&server));
 }
 
@@ -111,7 +112,8 @@ fn hang_disk(server: &mut Server) -> Event {
 }
 
 fn fill_disk(server: &mut Server) -> Event {
-    server.happens(Event::DiskFull { reason: "no room".into() });
+    server.replica.fill_disk();
+    server.happens(Event::Tick);
     Event::DiskHasSpace
 }
 
