@@ -19,7 +19,7 @@ const OBJECT_SEEDS_ONE_IN: u64 = 4;
 const NAMES: [&str; 3] = ["ledger", "users", "hits"];
 
 /// The releases from which a world with objects may upgrade.
-const OLD_RELEASES: [Level; 7] = [
+const OLD_RELEASES: [Level; 8] = [
     Level::FIRST,
     Level::TRANSACTIONS,
     Level::RIGHTS,
@@ -27,6 +27,7 @@ const OLD_RELEASES: [Level; 7] = [
     Level::REVISION_BUMPS,
     Level::LEASE_CLOCK,
     Level::STEPWISE_MIGRATIONS,
+    Level::TYPED_ORDER,
 ];
 
 /// An object of a world.
