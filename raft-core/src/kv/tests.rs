@@ -14,6 +14,7 @@ use super::*;
 use crate::state_machine::{Committed, StateMachine};
 use crate::types::{Level, LogIndex, Time};
 
+mod history_limit;
 mod lease_clock;
 mod lease_ids;
 mod lock_keys;
