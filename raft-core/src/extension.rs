@@ -72,7 +72,7 @@ pub(crate) enum HealingMessage {
     /// An object of the leader has failed or is outvoted. A voter whose objects have reached this index
     /// should take over.
     LeaderHalted(LogIndex),
-    /// The leader's recent checksums, for a follower whose state hash differs.
+    /// The leader's recent checksums, for a follower whose state hash differs, or before an offer.
     Checksums(PartChecksums),
     /// The follower's response.
     Differences(PartDifferences),

@@ -6,7 +6,8 @@ use alloc::collections::VecDeque;
 use super::CompositeMachine;
 use crate::extension::{Checksum, PartChecksums, PartDifference, PartDifferences};
 use crate::hash;
-use crate::types::LogIndex;
+use crate::notice::Divergence;
+use crate::types::{LogIndex, NodeId, StateHash};
 
 /// The number of checksums that are kept for each part.
 const RETAINED_CHECKSUMS: usize = 2048;
@@ -67,5 +68,25 @@ impl CompositeMachine {
             })
         };
         self.recent_checksums().filter_map(difference).collect()
+    }
+
+    /// Describes the earliest of the differences from a peer's checksums, with these in place of state hashes.
+    pub(crate) fn describe_first(
+        &self,
+        parts: &PartDifferences,
+        theirs: &PartChecksums,
+        peer: &NodeId,
+    ) -> Option<Divergence> {
+        let PartDifference { name, index, .. } = parts.iter().min_by_key(|part| part.index)?;
+        let (_, ours) = self.recent_checksums().find(|(part, _)| part == name)?;
+        let (_, theirs) = theirs.iter().find(|(part, _)| part == name)?;
+        let ours = ours.get(*index)?;
+        let theirs = theirs.iter().find(|checksum| checksum.index == *index)?;
+        Some(Divergence {
+            index: *index,
+            ours: StateHash(ours.sum.into()),
+            theirs: StateHash(theirs.sum.into()),
+            peers: [peer.clone()].into(),
+        })
     }
 }

@@ -4,6 +4,7 @@
 use bytes::Bytes;
 
 use super::{CompositeMachine, DispatchOutcome, ObjectRequest, UNKNOWN};
+use crate::entry::{Entry, Payload};
 
 impl CompositeMachine {
     pub(super) fn remove(&mut self, name: &str) -> DispatchOutcome {
@@ -21,6 +22,10 @@ impl CompositeMachine {
 
     pub(crate) fn is_removal(&self, command: &[u8]) -> bool {
         matches!(self.addressed(command), Some(ObjectRequest::Remove(_)))
+    }
+
+    pub(crate) fn is_removal_entry(&self, entry: &Entry) -> bool {
+        matches!(&entry.payload, Payload::Command(command) if self.is_removal(&command.data))
     }
 
     pub(crate) fn is_for_removed(&self, request: ObjectRequest<'_>) -> bool {

@@ -31,7 +31,7 @@ use crate::types::Level;
 use crate::types::LogIndex;
 
 /// The maximum memory that entries and answers may take while they wait for an object that is behind. Beyond
-/// that, the store and the other objects wait for it.
+/// that, the store and the other objects wait for it, and later entries stay on the disk (`log_readback.rs`).
 pub const MAX_LEAD_BYTES: usize = 256 << 20;
 
 /// What an entry of the backlog costs besides its bytes and those of its response.
@@ -50,7 +50,7 @@ pub(super) struct Backlog {
     /// Whether the next entry cannot be dispatched before an object has answered.
     pub(super) holds_back: bool,
     /// The entries up to this one, which removes an object, are dispatched even if the backlog is full.
-    pub(super) next_removal: LogIndex,
+    pub(super) last_removal: LogIndex,
     /// How far the log was searched for such an entry.
     pub(super) searched: LogIndex,
 }
@@ -73,7 +73,7 @@ impl Default for Backlog {
             bytes: 0,
             max_bytes: MAX_LEAD_BYTES,
             holds_back: false,
-            next_removal: LogIndex::ZERO,
+            last_removal: LogIndex::ZERO,
             searched: LogIndex::ZERO,
         }
     }
@@ -99,9 +99,15 @@ impl Backlog {
         self.bytes > self.max_bytes / 2
     }
 
-    /// Drops all entries, and frees their memory.
+    /// Drops all entries, and frees their memory. A removal that was found may not be in memory any more.
     pub(super) fn clear(&mut self) {
-        *self = Backlog { max_bytes: self.max_bytes, ..Backlog::default() };
+        *self = Backlog { max_bytes: self.max_bytes, last_removal: self.last_removal, ..Backlog::default() };
+    }
+
+    /// Lets a committed removal pass a full backlog, which may not shrink before it.
+    pub(super) fn let_pass(&mut self, removal: LogIndex) {
+        self.last_removal = self.last_removal.max(removal);
+        self.holds_back = false;
     }
 
     /// Adds the entry that was dispatched last.

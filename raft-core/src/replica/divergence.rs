@@ -223,7 +223,7 @@ impl Replica {
         }
     }
 
-    fn diverge(&mut self, divergence: Divergence, parts: Option<PartDifferences>) {
+    pub(super) fn diverge(&mut self, divergence: Divergence, parts: Option<PartDifferences>) {
         if let Some(parts) = parts {
             let has_halted = self.halt_diverged(&divergence, &parts);
             if has_halted {

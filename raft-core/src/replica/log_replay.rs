@@ -1,5 +1,6 @@
-//! Reads the committed entries that recovery has left on the disk, part by part, as they are applied after a
-//! start. So a restart needs no more memory than running does.
+//! Reads the committed entries that are only on the disk, part by part, as they are applied: those that
+//! recovery has left there, and those that were evicted while an object was behind. So neither a restart nor
+//! a blocked object makes the memory grow with the log.
 //!
 //! To the log these entries are cold. They are applied from a second log, which has only the current parts.
 
@@ -10,6 +11,7 @@ use super::Replica;
 use super::background_io::BackgroundIoPurpose;
 use crate::consensus::EntryLog;
 use crate::disk::{BackgroundOp, BackgroundOutcome};
+use crate::entry::Entry;
 use crate::log::StoredEntries;
 use crate::types::{EntryId, LogIndex};
 
@@ -19,7 +21,7 @@ const PART_BYTES: u32 = 8 << 20;
 /// The cold entries that are being applied.
 #[derive(Clone, Debug, Default)]
 pub(super) struct LogReplay {
-    /// The entries that were read, and are not settled yet.
+    /// The entries that were read, or evicted after they were dispatched, and are not settled yet.
     entries: Option<Box<EntryLog>>,
     /// The first entry of the latest part. The next part is read while this one is applied.
     latest_part: LogIndex,
@@ -31,6 +33,22 @@ impl LogReplay {
     pub(super) fn rewind(&mut self) {
         self.entries = None;
         self.latest_part = LogIndex::ZERO;
+    }
+
+    /// Keeps an evicted entry that is dispatched, because an object's response and the state hash need it.
+    /// `settled` is the last entry that is not needed any more.
+    #[cold]
+    pub(super) fn keep(&mut self, settled: EntryId, entry: Entry) {
+        let entries = self.entries_after(settled);
+        entries.append(entry);
+        entries.mark(entries.last_index(), entries.last_index());
+    }
+
+    /// The entries so far, which continue from the last settled one.
+    fn entries_after(&mut self, settled: EntryId) -> &mut EntryLog {
+        // A snapshot from the leader may have replaced the state.
+        self.entries.take_if(|entries| entries.last_index() < settled.index);
+        self.entries.get_or_insert_with(|| Box::new(EntryLog::after(settled, [].into())))
     }
 
     /// The log that has the content of an entry that is not settled yet.
@@ -71,10 +89,7 @@ impl Replica {
         let settled = self.last_applied();
         let Some(term) = self.consensus.log.term_at(settled) else { return };
         let replay = &mut self.storage.replay;
-        // A snapshot from the leader may have replaced the state.
-        replay.entries.take_if(|entries| entries.last_index() < settled);
-        let base = EntryId { index: settled, term };
-        let entries = replay.entries.get_or_insert_with(|| Box::new(EntryLog::after(base, [].into())));
+        let entries = replay.entries_after(EntryId { index: settled, term });
         entries.compact(settled);
         entries.evict_through(settled);
         let next = entries.last_index().next();

@@ -5,7 +5,6 @@
 //! digest covers the other parts again.
 
 use super::Replica;
-use crate::entry::{Entry, Payload};
 use crate::parts::{ObjectQueue, rejection};
 use crate::types::LogIndex;
 
@@ -43,23 +42,16 @@ impl Replica {
         }
     }
 
-    /// Lets a committed removal pass a full backlog, which may not shrink before it.
+    /// Searches the committed entries in memory for a removal that a full backlog holds back.
     #[cold]
     fn find_removal(&mut self) {
-        let log = &self.consensus.log;
         let committed = self.consensus.commit_index;
-        let searched = self.backlog.searched.max(self.handed_out).max(log.cold());
-        let is_removal = |entry: &&Entry| match &entry.payload {
-            Payload::Command(command) => self.machine.is_removal(&command.data),
-            _ => false,
-        };
-        if searched < committed {
-            let found = log.range(searched.next()..=committed).find(is_removal).map(|entry| entry.index);
-            self.backlog.searched = found.unwrap_or(committed);
-            if let Some(index) = found {
-                self.backlog.next_removal = index;
-                self.backlog.holds_back = false;
+        let searched = self.backlog.searched.max(self.handed_out);
+        for entry in self.consensus.log.range(searched.next()..=committed) {
+            if self.machine.is_removal_entry(entry) {
+                self.backlog.let_pass(entry.index);
             }
         }
+        self.backlog.searched = committed;
     }
 }

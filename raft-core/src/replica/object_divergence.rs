@@ -2,7 +2,9 @@
 //!
 //! Before the leader decides which side is wrong, it sends the recent checksums of each part to the follower,
 //! which responds with the parts that differ. Unless the store is among them, the wrong side only halts
-//! these objects, and heals them (`snapshots/healing.rs`). Its state hash is not compared meanwhile.
+//! these objects, and heals them (`snapshots/healing.rs`). Its state hash is not compared meanwhile. Instead,
+//! the checksums come again with the snapshot, and show a part that has diverged since. They cannot if that
+//! part has more later checksums than are retained.
 //!
 //! If no checksum differs, the cause may precede a snapshot from which a server has started. The wrong side
 //! then heals all its objects. If that happens again, the cause is elsewhere, and the server fails.
@@ -33,6 +35,19 @@ impl Replica {
         let differences = self.machine.differences_from(theirs);
         self.snapshots.healing.differences = Some(differences.clone());
         self.send_healing(leader, HealingMessage::Differences(differences));
+        if self.machine.has_halted() {
+            self.snapshots.healing.leader_checksums = Some((self.consensus.term(), theirs.clone()));
+        }
+    }
+
+    /// Halts the running parts that differ up to an index from a leader that heals this server. That leader
+    /// has no unresolved difference with another follower.
+    pub(super) fn halt_differing_parts(&mut self, leader: &NodeId, theirs: &PartChecksums, up_to: LogIndex) {
+        let mut parts = self.machine.differences_from(theirs);
+        parts.retain(|part| part.index <= up_to && !self.machine.is_halted(&part.name));
+        if let Some(divergence) = self.machine.describe_first(&parts, theirs, leader) {
+            self.diverge(divergence, Some(parts));
+        }
     }
 
     /// From which index on the other servers have overruled results that this one may have sent to callers as

@@ -6,6 +6,7 @@ use raft_core::entry::{Entry, Payload};
 use raft_core::types::{LogIndex, NodeId, Term};
 
 use super::ServerView;
+use super::log_matching::LogMatching;
 
 pub(crate) struct LeaderCompleteness {
     /// The committed entries from index 1 on. Each has the lowest term in which a server knew that it was
@@ -20,7 +21,12 @@ impl LeaderCompleteness {
     }
 
     /// Records the entries that a server considers committed, and checks that all servers agree on them.
-    pub(crate) fn note_committed(&mut self, server: &ServerView<'_>, consensus: &Consensus) {
+    pub(crate) fn note_committed(
+        &mut self,
+        server: &ServerView<'_>,
+        consensus: &Consensus,
+        seen: &LogMatching,
+    ) {
         let at = server.at;
         let id = server.id;
         let term = consensus.term();
@@ -34,7 +40,15 @@ impl LeaderCompleteness {
         let base = consensus.log().first_index().prev();
         assert!(base.0 <= self.committed.len() as u64, "Commit: {id} begins after what is not committed");
         assert!(commit_index <= consensus.log().last_index(), "Commit: {id} commits beyond its log");
-        for entry in consensus.log().range(from..=commit_index) {
+        // A leader whose store waits for an object can evict an entry in the step that commits it.
+        let log = consensus.log();
+        for index in self.committed.len() as u64 + 1..=log.cold().min(commit_index).0 {
+            let index = LogIndex(index);
+            let entry = log.term_at(index).and_then(|term| seen.entry(index, term));
+            let entry = entry.unwrap_or_else(|| panic!("Commit: {id} commits {index}, which no log had"));
+            self.committed.push((entry.clone(), term));
+        }
+        for entry in log.range(from..=commit_index) {
             let at = usize::try_from(entry.index.0).expect("fits") - 1;
             match self.committed.get_mut(at) {
                 None => self.committed.push((entry.clone(), term)),

@@ -84,6 +84,11 @@ impl LogMatching {
         kept
     }
 
+    /// Returns the entry that a log has had with this index and term.
+    pub(crate) fn entry(&self, index: LogIndex, term: Term) -> Option<&Entry> {
+        self.entries.get(&(index, term)).map(|(_, entry)| entry)
+    }
+
     /// Returns the terms of a server's entries up to an index, as of its last step.
     pub(crate) fn terms_to(&self, at: usize, index: LogIndex) -> &[Term] {
         let terms = &self.terms[at];

@@ -30,7 +30,7 @@
 //! A failed check panics. The message begins with the name of the property and a colon. "Assertion" means
 //! that one of the replica's own assertions failed.
 //!
-//! Other modules check the following, the first ten during a run and the others at its end:
+//! Other modules check the following, the first twelve during a run and the others at its end:
 //!
 //! | property | it fails when |
 //! | --- | --- |
@@ -44,6 +44,8 @@
 //! | Naming | the log names an object, or a version, that a member lacks |
 //! | Object | an object gets a call that its contract rules out |
 //! | Progress | the store waits for an object; or other parts do not respond while an object hangs |
+//! | Log Memory | a follower with a blocked object keeps more entries in memory than its limits allow |
+//! | Healing | an object that diverges while another one heals keeps its wrong state |
 //! | Linearizability | no order of operations explains what clients saw of a key or an object |
 //! | Exactly Once | a write ran twice, or its retry got a different result |
 //! | Nothing Acknowledged Is Lost | an acknowledged write is not where it was acknowledged |
@@ -110,6 +112,7 @@ pub(crate) struct ServerView<'a> {
     /// An entry that was corrupted in transit to this server. The server's log may have it in place of the
     /// correct one.
     pub(crate) corrupt_entry: Option<&'a Entry>,
+    pub(crate) has_diverged_object: bool,
 }
 
 pub(crate) struct Checks {
@@ -270,7 +273,7 @@ impl Checks {
         self.persist_before_send.on_log_retained(server.at, kept);
         self.leader_append_only.check(server.at, server.id, consensus);
         self.configurations.check(server, kept, &self.leader_completeness);
-        self.leader_completeness.note_committed(server, consensus);
+        self.leader_completeness.note_committed(server, consensus, &self.log_matching);
         reported_removal::check(consensus, &self.leader_completeness);
         self.persist_before_send.check_commit(server.at, consensus, &self.servers, &self.log_matching);
         self.monotonic_commit.check(server.at, server.id, consensus.commit_index());

@@ -29,6 +29,10 @@ impl StateHashChecker {
         if server.memory.is_damaged() || server.corrupt_entry.is_some_and(|entry| entry.index <= applied) {
             return;
         }
+        // The object has to heal: see `world/faulty_followers.rs`.
+        if server.has_diverged_object {
+            return;
+        }
         if !server.replica.has_state_hash() || (self.has_removal && hash == StateHash(0)) {
             return;
         }

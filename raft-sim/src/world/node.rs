@@ -192,6 +192,7 @@ impl Node {
             replica,
             memory: &self.memory,
             corrupt_entry: self.corrupt_entry.as_ref(),
+            has_diverged_object: self.has_diverged_object(),
         })
     }
 

@@ -46,6 +46,11 @@ impl Node {
         copy.thread.speed().hangs = true;
         true
     }
+
+    /// Whether a command has had another effect on an object than on the other servers.
+    pub(super) fn has_diverged_object(&self) -> bool {
+        self.copies.iter().any(|copy| copy.thread.speed().has_diverged)
+    }
 }
 
 impl World {
@@ -210,7 +215,7 @@ impl World {
     }
 
     /// Lets an object hang, and tells its replica.
-    fn stop_thread(&mut self, at: usize, object: usize) {
+    pub(super) fn stop_thread(&mut self, at: usize, object: usize) {
         if self.nodes[at].block_object(object) {
             self.enqueue_event(at, Event::MachineHangs);
         }
@@ -279,7 +284,7 @@ impl World {
     }
 
     /// Whether all members run the latest version of each object that their release can have.
-    fn runs_all_objects(&self) -> bool {
+    pub(super) fn runs_all_objects(&self) -> bool {
         let Some(members) = self.configuration_of_leader() else { return false };
         let is_there = |node: &Node| {
             node.replica.as_ref().is_some_and(|replica| replica.objects().all(|it| it.version == it.latest))

@@ -14,7 +14,7 @@ impl Batch<'_> {
     /// Whether this entry has to wait until the backlog, which is not empty, has shrunk.
     pub(super) fn must_wait(&mut self, entry: &Entry) -> bool {
         // A full backlog must not hold back the record or the removal that it waits for.
-        if self.backlog.is_full() && !self.machine.awaits_record() && entry.index > self.backlog.next_removal
+        if self.backlog.is_full() && !self.machine.awaits_record() && entry.index > self.backlog.last_removal
         {
             return true;
         }

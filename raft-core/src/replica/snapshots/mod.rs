@@ -272,6 +272,7 @@ impl Replica {
         if self.is_restoring() || self.snapshots.receiving.is_some() {
             self.restore_own();
             self.finish_history_replay();
+            self.check_running_parts();
             self.restore_received();
             self.request_next_chunk();
         }

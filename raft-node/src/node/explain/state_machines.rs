@@ -140,8 +140,10 @@ pub(super) fn store_waits(NodeView { config, replica, objects, .. }: NodeView<'_
         Some(object) if object.has_failed() => "It continues once the failed object is repaired",
         _ => "Send fewer commands to the object, or make it faster",
     };
-    let advice =
-        format!("The node keeps all later entries in memory, and has reached the limit for that. {remedy}.");
+    let advice = format!(
+        "The store is as far ahead as its memory limit allows. The node still stores and acknowledges later \
+         entries, so its log grows on the disk. {remedy}."
+    );
     Some(Reason::about(&config.node_id, "store_waits", detail, advice))
 }
 

@@ -370,6 +370,12 @@ bugs! {
     HealingDropsLaterCommands,
     /// The sessions do not get the responses to the commands that a healed object has skipped.
     HealingLosesResponses,
+    /// A follower adopts the state hash of a snapshot without comparing the objects that have kept running.
+    HealingHidesDivergence,
+    /// A follower keeps all entries in memory while its store waits for an object (`replica/log_readback.rs`).
+    BlockedFollowerKeepsLog,
+    /// A follower evicts the removal of the object for which its store waits, and never finds it.
+    EvictedRemovalMissed,
     /// A follower keeps its state of an object in memory, although an operator has chosen the leader's.
     RepairIgnored,
     /// The leader's digest of a snapshot stands against all others (`replica/snapshots/comparison.rs`).

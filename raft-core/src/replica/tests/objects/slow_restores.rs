@@ -63,11 +63,14 @@ impl Follower {
         take_snapshot(&mut self.healthy)
     }
 
-    fn receive(&mut self, (snapshot, file): &(EntryId, Bytes)) {
+    fn receive(&mut self, snapshot: &(EntryId, Bytes)) {
+        self.receive_in(Term(1), snapshot);
+    }
+
+    fn receive_in(&mut self, term: Term, (snapshot, file): &(EntryId, Bytes)) {
         let chunk = SnapshotChunk { offset: 0, data: file.clone(), checksum: checksum(file), is_last: true };
         for chunk in [None, Some(chunk)] {
-            let install =
-                InstallSnapshot { term: Term(1), round: Round(1), snapshot: *snapshot, sent: 0, chunk };
+            let install = InstallSnapshot { term, round: Round(1), snapshot: *snapshot, sent: 0, chunk };
             self.server.happens(received("n2", Message::InstallSnapshot(install)));
         }
     }
@@ -202,4 +205,40 @@ fn a_starting_server_accepts_entries_and_sleeps_while_its_object_restores() {
     pause.set(false);
     server.happens(Event::Tick);
     assert_eq!(server.state(), healthy.state());
+}
+
+#[test]
+fn a_running_part_that_differs_from_the_leader_is_halted_before_the_state_hash_is_adopted() {
+    // The part whose checksum differs, whether that is after the snapshot, and the term of the offer.
+    for (part, is_later, term, halts_users, fails) in [
+        ("users", false, 1, true, false),
+        ("", false, 1, false, true),
+        ("hits", false, 1, false, false),
+        ("users", true, 1, false, false),
+        ("users", false, 2, false, false),
+    ] {
+        let mut follower = Follower::halted();
+        let commit_commands = |follower: &mut Follower| {
+            for server in [&mut follower.server, &mut follower.healthy] {
+                server.commit(Term(1), (0..DIGEST_EVERY).map(|_| command(address("users").command(b"u"))));
+            }
+        };
+        commit_commands(&mut follower);
+        let snapshot = follower.next_snapshot();
+        commit_commands(&mut follower);
+        let mut checksums = follower.healthy.replica.machine.checksums_after(LogIndex::ZERO);
+        let (_, of_part) = checksums.iter_mut().find(|(name, _)| name == part).unwrap();
+        let changed = if is_later { of_part.last_mut() } else { of_part.first_mut() };
+        changed.unwrap().sum ^= 1;
+        let message = Extension::Healing(Term(1), HealingMessage::Checksums(checksums));
+        follower.server.receive_extension("n2", message);
+
+        follower.receive_in(Term(term), &snapshot);
+        follower.finish_restore();
+        let replica = &follower.server.replica;
+        let case = format!("{part:?}, later: {is_later}, term {term}");
+        assert_eq!(replica.machine.is_halted("users"), halts_users, "{case}");
+        assert_eq!(replica.failed().is_some(), fails, "{case}");
+        assert_eq!(follower.server.state() == follower.healthy.state(), !halts_users && !fails, "{case}");
+    }
 }
