@@ -7,6 +7,8 @@ from typing import Any
 
 import pytest
 from raft_harness import TIMEOUT, eventually
+from raft_harness.preload import library
+from raft_harness.python_binding import run
 from raft_py import (
     AsyncLock,
     AsyncSemaphore,
@@ -94,3 +96,18 @@ def test_resigning_and_a_closed_client_raise_nothing(node: RaftNode) -> None:
         lock = Lock(client, "stock")
         assert lock.acquire()
     lock.release()
+
+
+def test_a_lock_that_is_released_just_after_its_grant_is_not_lost(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The thread that has granted the lease continues only when the release has begun."""
+    monkeypatch.setenv("LD_PRELOAD", str(library("slow_background")))
+    done = run("""
+        import asyncio
+        async def hold(client):
+            async with AsyncLock(client, "stock", TIMEOUT):
+                # This blocks the event loop between the end of the renewal and the revocation.
+                asyncio.get_running_loop().call_soon(time.sleep, 0.5)
+        with solo() as node, RaftClient([node.address], timeout=TIMEOUT) as client:
+            asyncio.run(hold(client))
+    """)
+    assert (done.returncode, done.stderr) == (0, "")

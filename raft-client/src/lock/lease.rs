@@ -275,12 +275,15 @@ impl Shared {
             self.registration.set_revoked();
         }
         let is_granted = granted.is_ok();
+        // Before the report: after it, the caller's thread may use the lease and begin its release. A second
+        // revocation would make that release report a loss.
+        let has_ended_during_grant = state.is_over();
         // The caller may have been cancelled.
         let _ = report.send(granted);
         if !is_granted {
             return;
         }
-        if state.is_over() {
+        if has_ended_during_grant {
             // The revocation may have overtaken the grant. If this one fails too, the lease expires.
             let _ = self.store.with_timeout(REVOKE_TIMEOUT).revoke_lease(id).await;
             return;
