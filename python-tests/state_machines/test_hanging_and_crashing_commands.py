@@ -56,6 +56,27 @@ def test_an_endless_command_fails_alone(tmp_path: Path, how: str) -> None:
         assert latest(cluster.objects[0]["it"]).rows() == ["ok"] * 6
 
 
+class Places(Reports):
+    tables = f"{Reports.tables}; CREATE VIRTUAL TABLE boxes USING rtree(id, low, high)"
+
+    @replicated
+    def add_box(self, number: int, how: str) -> list[int]:
+        self.db.execute("INSERT INTO boxes VALUES (?, 0, 1)", (number,))
+        while how == "sleep":
+            time.sleep(0.01)
+        self.add(how)
+        return [box for (box,) in self.db.execute("SELECT id FROM boxes ORDER BY id")]
+
+
+@pytest.mark.parametrize("how", ["read", pytest.param("sleep", marks=pytest.mark.full)])
+def test_a_timeout_after_a_write_to_an_r_tree_does_not_halt(tmp_path: Path, how: str) -> None:
+    with solo(data_dir=tmp_path, shared={"it": (places := Places())}):
+        places.add_box(1, "ok")
+        with pytest.raises(BadRequestError, match="command_timeout"):
+            places.add_box(2, how)
+        assert places.add_box(3, "ok") == [1, 3]
+
+
 @pytest.mark.full
 def test_a_command_that_cannot_be_interrupted_blocks_only_one_replica(tmp_path: Path) -> None:
     with ObjectCluster(tmp_path, 3) as cluster:
