@@ -306,6 +306,22 @@ def test_a_job_waits_for_a_worker_and_reaches_only_one(node: RaftNode) -> None:
     assert node.keys("channels/queues/invoices/items/") == []
 
 
+def test_a_name_that_ends_with_a_uuid_has_a_work_queue_and_a_new_channel_none(node: RaftNode) -> None:
+    sender, receiver = (RaftChannelLayer(node, expiry=3600) for _ in range(2))
+    named = f"tenant.{'0a' * 16}"
+
+    async def main() -> None:
+        for channel in (await receiver.new_channel(), await receiver.new_channel("chat")):
+            await sender.send(channel, "direct")
+            assert node.keys() == ["channels/message"]
+            assert await receive(receiver, channel) == ["direct"]
+        await sender.send(named, "job")
+        assert len(node.keys("channels/queues/")) == 1
+        assert await receive(receiver, named) == ["job"]
+
+    asyncio.run(main())
+
+
 @pytest.mark.full
 def test_a_job_expires_and_a_flush_removes_it(node: RaftNode) -> None:
     asyncio.run(RaftChannelLayer(node, expiry=1).send("jobs", "old"))
