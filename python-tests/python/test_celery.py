@@ -242,6 +242,39 @@ def test_a_chord_counts_a_redelivered_task_once(node: RaftNode) -> None:
     assert all(item.lease for item in node.items("celery/chords/"))
 
 
+def test_a_large_result_needs_result_compression(node: RaftNode) -> None:
+    url = f"raft://{node.address}"
+    large = "row," * 800_000
+    plain = Celery(backend=url, set_as_current=False)
+    with pytest.raises(TooLargeError, match="set result_compression"):
+        plain.backend.store_result("id", large, "SUCCESS")
+    with Celery(broker=url, backend=url, set_as_current=False) as app, app.connection() as connection:
+        app.conf.result_compression = "gzip"
+        app.backend.store_result("id", large, "SUCCESS")
+        assert plain.AsyncResult("id").get(TIMEOUT) == large
+        app.backend.set_chord_size("group", 1)
+        part = SimpleNamespace(id="part", group="group", group_index=0, chord=app.signature("end"))
+        app.backend.on_chord_part_return(part, "SUCCESS", 7)
+        assert connection.default_channel.basic_get("celery", no_ack=True).payload[0] == [[7]]
+
+
+@pytest.mark.full
+def test_a_callback_runs_in_a_greenlet_that_waits_for_its_result(node: RaftNode) -> None:
+    done = run(f"""
+        from gevent import monkey; monkey.patch_all()
+        import gevent, raft_py.celery
+        from celery import Celery
+        app = Celery(backend="raft://{node.address}")
+        result = app.AsyncResult("id")
+        result.then(lambda ready: print(ready.result))
+        waiting = gevent.spawn(result.get, propagate=False)
+        gevent.sleep(0.1)
+        app.backend.store_result("id", 4, "SUCCESS")
+        waiting.join()
+    """)
+    assert done.stdout == "4\n", done.stderr
+
+
 @pytest.mark.full
 def test_a_caller_sees_progress_and_waits_through_a_restart(tmp_path: Path) -> None:
     states = []

@@ -35,7 +35,7 @@ Meta = dict[str, Any]
 class RaftBackend(KeyValueStoreBackend):
     """The result backend of `raft://`. Its transport option is `global_keyprefix`."""
 
-    supports_autoexpire = supports_native_join = True
+    supports_autoexpire = supports_native_join = supports_result_compression = True
 
     def __init__(self, *arguments: Any, url: str | None = None, **options: Any) -> None:
         super().__init__(*arguments, url=url or "raft://", **options)
@@ -77,8 +77,13 @@ class RaftBackend(KeyValueStoreBackend):
         return values + self._read(keys[len(keys) // 2 :])[0], revision
 
     def set(self, key: bytes, value: str | bytes) -> None:
-        with explaining_size("the result", value):
+        with self._explaining_size(value):
             self._keys.send(requests.set_(self._key(key), value, ttl=_ttl(self.expires)))
+
+    def _explaining_size(self, result: str | bytes) -> contextlib.AbstractContextManager[None]:
+        is_compressed = getattr(self, "compression", None)  # Celery has this attribute from 5.7.
+        advice = "" if is_compressed else "From Celery 5.7, you can also set result_compression"
+        return explaining_size("the result", result, advice)
 
     def delete(self, key: bytes) -> None:
         self._keys.send(requests.delete(self._key(key), None))
@@ -190,7 +195,7 @@ class RaftBackend(KeyValueStoreBackend):
             return
         chord = self._chord(request.group)
         part = self.encode([request.group_index, request.id, state, self.encode_result(result, state)])
-        with explaining_size("the result", part):
+        with self._explaining_size(part):
             header = chord.add_part(request.id, part)
         if header is None:
             return

@@ -105,12 +105,12 @@ def _split_prefix(url: str) -> tuple[str, str | None]:
 
 
 @contextmanager
-def explaining_size(what: str, encoded: str | bytes) -> Iterator[None]:
-    """Names what was refused in a TooLargeError."""
+def explaining_size(what: str, encoded: str | bytes, advice: str = "") -> Iterator[None]:
+    """Names what was refused in a TooLargeError. `advice` is a further sentence."""
     try:
         yield
     except TooLargeError as error:
         raise TooLargeError(
             f"cannot store {what}, which takes {len(encoded)} bytes when encoded: {error}. If it has large "
-            "data, keep that elsewhere, and pass a reference to it"
+            f"data, keep that elsewhere, and pass a reference to it{'. ' if advice else ''}{advice}"
         ) from None
