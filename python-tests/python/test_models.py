@@ -191,12 +191,31 @@ class Normalized:
         self.tags.sort()
 
 
-@pytest.mark.parametrize(("value", "name"), [(Price(3), "amount"), (Trail([]), "steps")])
-def test_a_dataclass_that_changes_at_each_read_is_refused(node: RaftNode, value: Any, name: str) -> None:
+@dataclass
+class Prices:
+    amounts: list[int]
+
+    def __post_init__(self) -> None:
+        self.amounts = [it * 100 for it in self.amounts]
+
+
+@pytest.mark.parametrize("value", [Price(3), Trail([]), Prices([3])])
+def test_a_field_that_changes_at_each_read_keeps_its_stored_value(node: RaftNode, value: Any) -> None:
     node["it"] = value
-    assert node["it"] == vars(value)
-    with pytest.raises(ValueError, match=f"__post_init__ changes {name} at each call"):
-        node.get("it", model=type(value))
+    assert node.get("it", model=type(value)) == value
+
+
+@dataclass
+class Taxed(Price):
+    def __post_init__(self) -> None:
+        super().__post_init__()
+        self.tax = self.amount // 5
+
+
+def test_such_a_field_is_refused_if_the_dataclass_computes_attributes(node: RaftNode) -> None:
+    node["it"] = Taxed(3)
+    with pytest.raises(ValueError, match="__post_init__ changes amount at each call"):
+        node.get("it", model=Taxed)
 
 
 def test_a_dataclass_can_normalize_its_fields(node: RaftNode) -> None:
