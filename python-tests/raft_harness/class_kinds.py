@@ -1,6 +1,6 @@
-"""Each kind of class whose snapshots differ between 0.12.0 and later releases, for any release of raft_py.
+"""Each kind of class whose snapshots have a form of their own, for any release of raft_py.
 
-As a program: `NODE_ID PORT PEERS`. The node holds the cluster version at 8, and stops gracefully at SIGTERM.
+As a program: `NODE_ID PORT PEERS [MAX_CLUSTER_VERSION]`. The node stops gracefully at SIGTERM.
 """
 
 import logging
@@ -54,7 +54,7 @@ class Items(dict[int, str]):
 
 
 class _Marking:
-    """Adds attributes to a battery. Only later releases keep `last`, so no result depends on it."""
+    """Adds attributes to a battery."""
 
     last = None
 
@@ -104,17 +104,52 @@ class Orders:
         return next((order.number for order in reversed(self.orders) if order.paid), None)
 
 
-MARKING = (MarkingQueue, MarkingHeap, MarkingSet, Orders)
+class Tally:
+    last = None
+
+
+class Tallied(Plain):
+    """Only a graph keeps `tally`, so no result depends on it."""
+
+    __slots__ = ("tally",)
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.tally = Tally()
+
+    @replicated
+    def record(self, number: int) -> None:
+        self.numbers.append(number)
+        self.tally.last = number
+
+    def marked(self) -> int | None:
+        return self.tally.last
+
+
+class NotedOrders(Orders):
+    """Only a graph keeps the notes, so no result depends on them."""
+
+    @replicated
+    def record(self, number: int) -> None:
+        self.orders.append(Order(number))
+        self.orders[-1].notes = [number]
+
+    def marked(self) -> int | None:
+        return getattr(self.orders[-1], "notes", [None])[0]
+
+
+MARKING = (MarkingQueue, MarkingHeap, MarkingSet, Orders, Tallied, NotedOrders)
 KINDS = (Plain, OnlySnapshot, OnlyRestore, Slotted, Items, *MARKING)
 
 
 def main() -> None:
     logging.basicConfig(level=logging.INFO)
     signal.signal(signal.SIGTERM, lambda *_: sys.exit())
-    node_id, port, peers = sys.argv[1:]
+    node_id, port, peers, *held = sys.argv[1:]
+    limit = int(held[0]) if held else None
     members = dict(peer.split("=") for peer in peers.split(","))
     shared = {kind.__name__: kind() for kind in KINDS}
-    with RaftNode(node_id, int(port), peers=members, shared=shared, max_cluster_version=8):
+    with RaftNode(node_id, int(port), peers=members, shared=shared, max_cluster_version=limit):
         while True:
             signal.pause()
 

@@ -117,7 +117,7 @@ def test_a_client_sends_a_fold_only_from_cluster_version_9(level: int) -> None:
 @pytest.mark.full
 def test_a_fold_is_not_dropped_because_the_cluster_version_is_unknown(monkeypatch) -> None:
     with solo(shared={"it": Agenda()}) as node:
-        await_level(node, 9)
+        await_level(node, 10)
         with RaftClient([node.address], timeout=TIMEOUT, shared={"it": (agenda := Agenda())}) as client:
             handle = client._backend.handle()
             native = Mock(wraps=handle.native)

@@ -54,12 +54,23 @@ def test_a_changed_class_attribute_is_reported_and_prevents_the_final_snapshot(n
     assert not host.wants_final_snapshot()
 
 
-def test_a_slot_with_an_unsupported_value_is_omitted_and_prevents_the_final_snapshot():
+@pytest.mark.parametrize(("make", "is_complete"), [(threading.Lock, True), (threading.Condition, False)])
+def test_a_lock_stays_in_its_slot_and_only_an_unsupported_one_prevents_the_final_snapshot(make, is_complete):
     first, second = (variant(__slots__=("users", "lock")) for _ in range(2))
-    first.lock = second.lock = lock = threading.Lock()
+    first.lock = second.lock = lock = make()
     add(host := MachineHost(first), "ann")
     MachineHost(second).restore(host.snapshot())
-    assert (second.users, second.lock, host.wants_final_snapshot()) == (["ann"], lock, False)
+    assert (second.users, second.lock, host.wants_final_snapshot()) == (["ann"], lock, is_complete)
+
+
+def test_a_slot_that_the_graph_saves_is_not_reported():
+    first, second = (variant(__slots__=("users", "ids")) for _ in range(2))
+    first.ids = itertools.count()
+    second.ids = itertools.count()
+    host = MachineHost(first)
+    next(first.ids)
+    MachineHost(second).restore(host.snapshot())
+    assert (next(second.ids), host.wants_final_snapshot()) == (1, True)
 
 
 @pytest.mark.parametrize(
@@ -111,7 +122,8 @@ def test_handlers_among_the_items_and_a_late_pattern_in_a_slot_do_not_fail_snaps
     slotted = variant(__slots__=("users", "pattern"))
     hosts = [MachineHost(slotted), MachineHost(Accounts(lower=str.lower))]
     slotted.pattern = re.compile("a")
-    assert [json.loads(host.snapshot())[2] for host in hosts] == [{"": {"users": []}}, {"": {}}]
+    with_graph, plain = (json.loads(host.snapshot()) for host in hosts)
+    assert (with_graph["state"][2], plain[2]) == ({"": {"users": []}}, {"": {}})
 
 
 def test_a_restore_unsets_a_slot_that_the_snapshot_lacks():

@@ -277,6 +277,7 @@ def test_an_object_uses_its_node_or_else_its_first_open_client() -> None:
         with (
             RaftClient([node.address], timeout=TIMEOUT) as plain,
             pytest.warns(RuntimeWarning, match="kwargs"),
+            pytest.raises(BadRequestError, match="a call has no field 'kwargs'"),
         ):
             plain.propose({"call": "inc", "on": "hits", "kwargs": {}})
 

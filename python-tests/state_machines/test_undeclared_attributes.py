@@ -1,17 +1,27 @@
 """What snapshots do with the attributes that a dataclass does not declare."""
 
+import functools
+import ipaddress
 import itertools
+import json
+import logging
 import re
-from dataclasses import dataclass, field
+import threading
+from collections import defaultdict
+from dataclasses import dataclass, field, make_dataclass
 from datetime import date, datetime
 from enum import Enum
+from fractions import Fraction
+from pathlib import Path, PurePosixPath, PureWindowsPath
+from typing import Annotated
 from zoneinfo import ZoneInfo
 
 import pytest
-from raft_py import replicated
+from raft_harness.process import REPOSITORY
+from raft_py import BadRequestError, ConfigError, replicated
 from raft_py._objects.codec import Codec
-from raft_py._objects.machine_host import MachineHost
-from raft_py.batteries import ReplQueue
+from raft_py._objects.machine_host import MachineHost, SnapshotFailure
+from raft_py.batteries import ReplDict, ReplQueue
 
 
 @dataclass
@@ -65,33 +75,164 @@ def test_scalars_are_restored():
 
 
 @pytest.mark.parametrize(
-    "cache",
+    "value",
     [
         [1],
         Order(2),
-        "x" * 257,
+        pytest.param("x" * 257, id="a long text"),
         pytest.param(Kind("UNKNOWN"), id="a member with another name"),
         pytest.param(Kind("GIFT"), id="a member with a listed name"),
-        pytest.param(Kind(7), id="a member without a name"),
-        re.compile("a"),
+        re.compile("a", re.IGNORECASE),
         datetime(2027, 1, 6, tzinfo=ZoneInfo("UTC")),
+        Fraction(1, 3),
+        Path("a/b"),
+        PurePosixPath("/a"),
+        PureWindowsPath("C:/a"),
+        ipaddress.ip_network("10.0.0.0/8"),
+        itertools.count(0.5, 2),
+        logging.getLogger(),
+        logging.getLogger("shop"),
+        defaultdict(list, a=[1]),
     ],
 )
-def test_a_record_with_another_value_keeps_none(cache):
-    """A flag must not say that an omitted cache is filled."""
-    orders = restored(order(1, cache=cache, is_filled=True), order(2, paid=True))
-    assert [undeclared(it) for it in orders] == [{}, {"paid": True}]
+def test_other_values_are_restored(value):
+    (it,) = restored(order(1, value=value))
+    assert (type(it.value), repr(it.value)) == (type(value), repr(value))
+
+
+def test_a_lock_is_restored_unlocked():
+    with (lock := threading.Lock()):
+        assert not restored(order(1, lock=lock))[0].lock.locked()
+
+
+@pytest.mark.parametrize("value", [1j, {"a": [(1j,)]}])
+def test_an_unsupported_value_fails_the_snapshot_with_its_class_and_attribute(value):
+    with pytest.raises(SnapshotFailure, match=r"Order\.total contains .* type complex"):
+        restored(order(1, paid=True), order(2, total=value))
+
+
+def test_a_long_chain_is_restored():
+    orders = [order(number) for number in range(3000)]
+    for later in orders[1:]:
+        orders[later.number - 1].next = later
+    assert restored(orders[0])[0].next.next.number == 2
 
 
 @dataclass(frozen=True)
 class Seat:
-    row: str
+    row: str = ""
+    _hash = None
+
+    def __hash__(self):
+        if self._hash is None:
+            object.__setattr__(self, "_hash", hash(self.row))
+        return self._hash
 
 
-def test_a_frozen_record_keeps_none():
+def test_a_hash_that_a_record_caches_is_left_out():
     """The hash of a string differs in the next process."""
-    object.__setattr__(seat := Seat("a"), "cached_hash", hash(seat))
+    hash(seat := Seat("a"))
     assert vars(*restored(seat)) == {"row": "a"}
+
+
+def test_a_frozen_set_that_would_hash_an_incomplete_record_fails_the_snapshot():
+    (it,) = restored(order(1, group=frozenset([Seat("b")])))
+    assert Seat("b") in it.group
+    with pytest.raises(SnapshotFailure, match="use a set"):
+        restored(order(1, friend=Friend("a")))
+
+
+@dataclass
+class Friend:
+    name: str = ""
+
+    def __post_init__(self):
+        self.group = frozenset([self])
+
+    def __hash__(self):
+        return hash(self.name)
+
+
+class Outside:
+    """A descriptor that keeps its values outside the records."""
+
+    def __init__(self):
+        self._values = {}
+
+    def __get__(self, record, kind):
+        return 0 if record is None else self._values[id(record)][1]
+
+    def __set__(self, record, value):
+        self._values[id(record)] = (record, value)
+
+
+@dataclass
+class Stock:
+    count: int = Outside()
+
+
+def test_a_field_that_its_descriptor_keeps_elsewhere_is_restored():
+    assert restored(Stock(7))[0].count == 7
+
+
+def shop_of(kind):
+    return type("Shop", (Shop,), {"types": (kind,)})()
+
+
+def test_edits_of_a_class_apply_to_the_graph():
+    old = make_dataclass("Line", ["number", "removed"])
+    cache = functools.cached_property(lambda _: "computed")
+    new = make_dataclass("Line", ["number", ("added", int, 5)], namespace={"cache": cache})
+    cache.__set_name__(new, "cache")
+    host = MachineHost(shop_of(old))
+    host.machine.orders.append(line := old(1, 2))
+    vars(line).update(notes=[3], cache="stale")
+    MachineHost(shop := shop_of(new)).restore(host.snapshot())
+    assert vars(shop.orders[0]) == {"number": 1, "removed": 2, "notes": [3], "added": 5}
+
+
+def test_a_misplaced_mark_of_an_added_field_is_refused():
+    kind = make_dataclass("Plan", [("burst", Annotated[int, "raft_py:added"], 0)])
+    with pytest.raises(ConfigError, match=r"the mark of Plan\.burst has no effect"):
+        MachineHost(shop_of(kind))
+
+
+def test_a_battery_returns_a_copy_of_each():
+    orders = ReplDict()
+    orders._data[1] = stored = order(1, notes=["a"], lock=threading.Lock())
+    orders[1].notes.append("b")
+    assert (orders[1].notes, orders[1].lock) == (["a"], stored.lock)
+
+
+def test_a_golden_snapshot_has_a_graph():
+    golden = (REPOSITORY / "raft-py/tests/golden/object-snapshot/v10/snapshot.json").read_bytes()
+    written = MachineHost(shop := Shop())
+    written.level_raised(10)
+    values = [
+        (Kind.GIFT, Path("a/b")),
+        {2: {3}},
+        re.compile("a"),
+        datetime(2027, 1, 6, tzinfo=ZoneInfo("UTC")),
+    ]
+    shop.orders = [order(1, shop=shop, values=values)]
+    assert written.snapshot() == golden
+    host = MachineHost(other := Shop())
+    host.restore(golden)
+    assert undeclared(other.orders[0]) == {"shop": other, "values": values}
+    assert host.snapshot() == golden
+
+
+def test_a_call_with_an_unknown_field_is_refused_from_cluster_version_10():
+    host = MachineHost(shop := Shop())
+    call = b'{"call":"clear","kwargs":{}}'
+    host.level_raised(9)
+    assert host.apply([(1, call)]) == [b"null"]
+    host.level_raised(10)
+    host.restore(host.snapshot())
+    shop.orders.append(Order(1))
+    with pytest.raises(BadRequestError, match="a call has no field 'kwargs'"):
+        host.protocol.decode_result(host.apply([(2, call)])[0])
+    assert shop.orders
 
 
 def test_a_thread_may_change_a_cache_during_a_snapshot(monkeypatch):
@@ -112,21 +253,17 @@ def test_a_thread_may_change_a_cache_during_a_snapshot(monkeypatch):
     assert [it.paid for it in other.orders] == [True] * 3
 
 
-def test_a_snapshot_has_no_digest_while_it_contains_one():
+@pytest.mark.parametrize(
+    ("level", "in_view", "uncompared"), [(9, {"paid": True}, []), (10, {}, [[]])], ids=["9", "10"]
+)
+def test_the_view_has_scalars_and_no_digest_only_for_the_previous_release(level, in_view, uncompared):
+    """It gets all of a record's or none, because a flag must not say that an omitted cache is filled."""
     host = MachineHost(shop := Shop())
-    host.level_raised(9)
-    for attributes, uncompared in [({"paid": True}, []), ({"pattern": re.compile("a")}, [[]]), ({}, [[]])]:
-        shop.orders = [order(1, **attributes)]
-        host.snapshot()
-        assert host.uncompared == uncompared
-
-
-def test_they_are_omitted_before_cluster_version_9():
-    """0.12.0 takes them for removed fields, so an unsupported value would fail its later snapshots."""
-    host = MachineHost(shop := Shop())
-    host.level_raised(8)
-    shop.orders = [order(1, pattern=None)]
-    assert host.snapshot() == b'[[0,1,8],{"orders":[{"$Order":{"number":1,"parts":[]}}]}]'
+    host.level_raised(level)
+    shop.orders = [order(1, paid=True), order(2, is_filled=True, cache=[1])]
+    first, second = (it["$Order"] for it in json.loads(host.snapshot())["state"][1]["orders"])
+    assert (first, second) == ({"number": 1, "parts": [], **in_view}, {"number": 2, "parts": []})
+    assert host.uncompared == uncompared
 
 
 def test_a_restored_one_does_not_fail_a_snapshot():

@@ -12,9 +12,13 @@ from raft_py._objects.class_checks import check_hook
 from raft_py._objects.class_traits import ClassTraits, declare_traits, traits_of
 from raft_py._objects.execution_context import context
 from raft_py._objects.folds import FOLD_LEVEL
+from raft_py._objects.graph_types import GRAPH_LEVEL
 from raft_py._objects.machine_host import MachineFailure, MachineHost
 from raft_py._objects.machine_protocol import has_method
 from raft_py._objects.replicated import parts_of, signature_of
+
+# A saved mark has the highest of these cluster versions that the state has reached.
+_SAVED_LEVELS = (FOLD_LEVEL, GRAPH_LEVEL)
 
 
 class OnDisk(abc.ABC):
@@ -58,7 +62,7 @@ declare_traits(OnDisk, ClassTraits(("open", "save", "copy", "close", "run_versio
 
 class OnDiskHost(MachineHost):
     """An `OnDisk` as the native module uses it. The object gets the node's mark together with this host's log
-    index and version, and any `FOLD_LEVEL`, so that they are saved with the state."""
+    index, version and cluster version, so that they are saved with the state."""
 
     is_on_disk = True
     machine: OnDisk
@@ -76,14 +80,17 @@ class OnDiskHost(MachineHost):
             check_hook(machine, name, parameter)
         check_hook(machine, "close")
         super().__init__(machine, on)
-        self._has_raised_to_folds = False
-        """Whether the log has reached `FOLD_LEVEL` in this run. After a restore, the mark tells."""
+        self._level_in_log = 1
+        """The cluster version that the log has reached in this run. After a restore, the mark tells."""
 
     def level_raised(self, level: int) -> None:
-        """Notes the cluster version. Unlike an object in memory, this one changes only at `FOLD_LEVEL`."""
-        self._has_raised_to_folds = level >= FOLD_LEVEL
-        if self._has_raised_to_folds:
-            self.protocol.keep_folds(True)
+        """Notes the cluster version. Unlike an object in memory, this one changes only at `_SAVED_LEVELS`."""
+        self._level_in_log = level
+        self._set_level(max(level, self._level))
+
+    def _set_level(self, level: int) -> None:
+        self._level = level
+        self.protocol.keep_folds(level >= FOLD_LEVEL)
 
     def can_resume(self, _folder: str | Path) -> bool:
         """Whether a node without a snapshot can keep this folder."""
@@ -99,7 +106,7 @@ class OnDiskHost(MachineHost):
             saved = self.machine.open(Path(folder))
             mark, index, running, *level = ("", "0", "1") if saved is None else saved.split()
             self.index, self.running, self.failure = int(index), int(running), ""
-        self.protocol.keep_folds(self._has_raised_to_folds or bool(level))
+        self._set_level(max([self._level_in_log, *map(int, level)]))
         self._notify_waiters()
         return mark or None
 
@@ -113,7 +120,8 @@ class OnDiskHost(MachineHost):
 
     def _saved_mark(self, mark: str) -> str:
         saved = f"{mark} {self.index} {self.running}"
-        return f"{saved} {FOLD_LEVEL}" if self.protocol.codec.writes_folds else saved
+        reached = [level for level in _SAVED_LEVELS if level <= self._level]
+        return f"{saved} {reached[-1]}" if reached else saved
 
     def copy(self, folder: str | Path, _is_compared: bool = True) -> None:
         """Copies the saved state. Another thread calls this."""
@@ -147,7 +155,7 @@ class OnDiskHost(MachineHost):
         """Prepares another start of the node, which opens the state again."""
         self.failure = ""
         self.applied = 0
-        self._has_raised_to_folds = False
+        self._level_in_log = 1
 
     def run_version(self, version: int) -> None:
         """Switches to each version in turn, because each may convert the state of the one before."""

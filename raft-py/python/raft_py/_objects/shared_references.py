@@ -9,10 +9,11 @@ gains fields. The native encoder finds them.
 from __future__ import annotations
 
 import contextlib
-from collections import deque
 from typing import Any
 
-_SEQUENCES = (list, tuple, deque)
+from raft_py._objects.graph_types import CONTAINERS
+
+_CONTAINERS = frozenset({*CONTAINERS.values(), tuple})
 
 
 def restore_shared(state: list[Any], shared: list[list[Any]]) -> None:
@@ -26,11 +27,11 @@ def restore_shared(state: list[Any], shared: list[list[Any]]) -> None:
 
 
 def _child(parent: Any, step: Any) -> Any:
+    if type(parent) not in _CONTAINERS:  # It is a record, even if that extends a container.
+        return vars(parent)[step] if _is_attribute(parent, step) else getattr(parent, step)
     if isinstance(parent, dict) and step not in parent:
         raise KeyError(step)
-    if isinstance(parent, (dict, *_SEQUENCES)):
-        return parent[step]
-    return vars(parent)[step] if _is_attribute(parent, step) else getattr(parent, step)
+    return parent[step]
 
 
 def _is_attribute(record: Any, name: str) -> bool:
@@ -46,7 +47,7 @@ def _replace(parent: Any, path: list[Any], target: Any) -> Any:
     child = _replace(_child(parent, step), rest, target)
     if type(parent) is tuple:
         return (*parent[:step], child, *parent[step + 1 :])
-    if isinstance(parent, (dict, list, deque)):
+    if type(parent) in _CONTAINERS:
         parent[step] = child
     elif _is_attribute(parent, step):
         vars(parent)[step] = child

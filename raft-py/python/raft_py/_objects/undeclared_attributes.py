@@ -1,8 +1,7 @@
-"""Which attributes a snapshot gets although their dataclass does not declare them.
+"""Which undeclared attributes the view of a snapshot has before cluster version 10.
 
-Programs also keep caches there, and references to parents, neighbours and shared containers. JSON would copy
-those without end, and readers on other threads may change them during a snapshot. So a snapshot gets only
-scalars. It gets all of a record's attributes or none, because a scalar may say that a cache is filled.
+Only nodes of 0.13.0 need them there, because they cannot read the graph. The view gets only scalars, and all
+of a record's attributes or none, because a scalar may say that a cache is filled.
 """
 
 from __future__ import annotations
@@ -13,9 +12,6 @@ from enum import Enum, Flag
 from typing import Any
 from uuid import UUID
 
-UNDECLARED_LEVEL = 9
-"""The cluster version from which snapshots have them. 0.12.0 would take them for removed fields, whose
-unsupported values fail a snapshot."""
 _MAX_LENGTH = 256
 """Many records may refer to one long text, and each would get a copy."""
 _SCALARS = (type(None), int, float, date, time, timedelta, Decimal, UUID, Flag)
