@@ -79,6 +79,9 @@ fn explained(ProbeError { status, error, .. }: ProbeError) -> String {
 
 #[cfg(test)]
 mod tests {
+    use raft_core::event_history::{EventCause, HistoryRecord};
+    use serde_json::{Value, json};
+
     use super::*;
 
     #[test]
@@ -86,5 +89,24 @@ mod tests {
         let error = |status| ProbeError { timed_out: false, status, error: "status 404".to_owned() };
         assert_eq!(explained(error(Some(404))), "its release keeps no history");
         assert_eq!(explained(error(None)), "status 404");
+    }
+
+    fn read_cause(reason: &str, cause: Option<&str>) -> Option<EventCause> {
+        let mut record = json!({
+            "id": 1, "seq": 1, "at_us": 0, "term": 1, "count": 1, "first_us": 0,
+            "kind": "disk_full", "reason": reason,
+        });
+        if let Some(cause) = cause {
+            record["cause"] = Value::from(cause);
+        }
+        serde_json::from_value::<HistoryRecord>(record).unwrap().cause()
+    }
+
+    #[test]
+    fn the_cause_of_an_event_is_read_from_its_field() {
+        let gone = "it was deleted, moved or replaced while the node ran";
+        assert_eq!(read_cause("any text", Some("data_gone")), Some(EventCause::DataGone));
+        assert_eq!(read_cause(gone, None), None);
+        assert_eq!(read_cause(gone, Some("of_tomorrow")), Some(EventCause::Unknown));
     }
 }

@@ -6,12 +6,13 @@ use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
 
+use super::EventCause;
 use crate::message::{DurableMessage, Message, RequestVote, VoteRefusal, VoteReply};
 use crate::notice::{Notice, Role};
 use crate::types::{Level, LogIndex, NodeId, Term};
 
 /// An event with its time. It may represent several similar events.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HistoryRecord {
     /// Identifies the record. It is unchanged when another repeat is merged into the record.
     pub id: u64,
@@ -28,6 +29,8 @@ pub struct HistoryRecord {
     /// The event, or the last of its repeats.
     #[serde(flatten)]
     pub event: HistoryEvent,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) cause: Option<EventCause>,
 }
 
 /// A heartbeat, or a message with entries, which has the same effect.

@@ -2,6 +2,7 @@
 
 use alloc::collections::VecDeque;
 
+use super::EventCause;
 use super::event::{HistoryEvent, HistoryRecord};
 use super::metrics::MetricsSample;
 use crate::types::Term;
@@ -30,11 +31,29 @@ impl HistoryBuffer {
         HistoryBuffer { notes: VecDeque::new(), samples: VecDeque::new(), seq: 0, repeat_within_us }
     }
 
-    /// Adds an event. The last repeat always keeps its exact time, because it may be the one that succeeds.
     pub(super) fn add(&mut self, at_us: u64, term: Term, event: HistoryEvent) {
+        self.add_with_cause(at_us, term, event, None);
+    }
+
+    /// Adds an event. The last repeat always keeps its exact time, because it may be the one that succeeds.
+    pub(super) fn add_with_cause(
+        &mut self,
+        at_us: u64,
+        term: Term,
+        event: HistoryEvent,
+        cause: Option<EventCause>,
+    ) {
         self.seq += 1;
-        let mut note =
-            HistoryRecord { id: self.seq, seq: self.seq, at_us, term, count: 1, first_us: at_us, event };
+        let mut note = HistoryRecord {
+            id: self.seq,
+            seq: self.seq,
+            at_us,
+            term,
+            count: 1,
+            first_us: at_us,
+            event,
+            cause,
+        };
         if let Some(merged) = self.place_to_merge(&note).and_then(|place| self.notes.remove(place)) {
             note.id = merged.id;
             note.count += merged.count;
