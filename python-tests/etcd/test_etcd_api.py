@@ -70,7 +70,7 @@ def grant(node: Node) -> int:
 
 
 def test_clients_find_the_version_and_every_member(node: Node) -> None:
-    assert node.http.get("/version").ok() == {"etcdserver": "3.5.25", "etcdcluster": "3.5.0"}
+    assert node.http.get("/version").ok() == {"etcdserver": "3.6.5", "etcdcluster": "3.6.0"}
     assert node.http.get("/health").ok()["health"] == "true"
     members = node.http.post("/v3beta/cluster/member/list", {}).ok()["members"]
     assert [member["name"] for member in members] == ["node_0", "node_1", "node_2"]
@@ -80,6 +80,16 @@ def test_clients_find_the_version_and_every_member(node: Node) -> None:
             status = http.post("/v3/maintenance/status", b"").ok()
         assert status["header"]["member_id"] == member["ID"]
         assert status["leader"] in [member["ID"] for member in members]
+
+
+def test_responses_have_the_fields_of_etcd_3_6(make_cluster) -> None:
+    http = make_cluster(1, arguments=["--max-store-mib", "64"]).start()[0].http
+    status = http.post("/v3/maintenance/status", {}).ok()
+    assert (status["version"], int(status["dbSizeQuota"])) == ("3.6.5", 64 << 20)
+    first = put(http, "k")
+    last = put(http, "k")
+    for asked, hashed in [(first, first), (0, last)]:
+        assert int(http.post("/v3/maintenance/hashkv", {"revision": asked}).ok()["hash_revision"]) == hashed
 
 
 def test_headers_have_the_current_revision_and_stale_reads_see_own_writes(node: Node) -> None:
@@ -226,7 +236,7 @@ def test_missing_calls_say_what_to_use_and_all_calls_are_counted(node: Node, grp
     for path, advice in [
         ("/etcdserverpb.Cluster/MemberAdd", "--join"),
         ("/etcdserverpb.Auth/RoleList", "tokens"),
-        ("/etcdserverpb.KV/RangeStream", "etcd 3.5"),
+        ("/etcdserverpb.KV/RangeStream", "etcd 3.6"),
     ]:
         code, text = grpc.call(path, b"")
         assert (code, advice in text) == (12, True), text

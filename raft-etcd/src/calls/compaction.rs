@@ -39,6 +39,7 @@ pub async fn hash_kv(backend: &impl Backend, request: HashKvRequest) -> Result<H
             header: backend.origin().header(response.revision),
             hash: (hash ^ (hash >> 32)) as u32,
             compact_revision: if compacted == LogIndex::ZERO { -1 } else { compacted.0.cast_signed() },
+            hash_revision: revision.unwrap_or(response.revision).max(FIRST).0.cast_signed(),
         }),
         Reply::Future => Err(Error::FUTURE),
         Reply::Compacted { .. } => Err(Error::COMPACTED),

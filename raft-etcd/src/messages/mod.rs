@@ -163,6 +163,7 @@ messages! {
         5 raft_index as "raftIndex": u64, 6 raft_term as "raftTerm": u64,
         7 raft_applied_index as "raftAppliedIndex": u64, 8 errors: Vec<String>,
         9 db_size_in_use as "dbSizeInUse": i64, 10 is_learner as "isLearner": bool,
+        12 db_size_quota as "dbSizeQuota": i64,
     }
     /// Lists, raises or clears alarms.
     AlarmRequest { 1 action: enum AlarmAction, 2 member_id as "memberID": u64, 3 alarm: enum AlarmType, }
@@ -175,7 +176,9 @@ messages! {
     /// Asks for a hash of the keys at a revision.
     HashKvRequest { 1 revision: i64, }
     /// A hash of the keys.
-    HashKvResponse { 1 header: Option<ResponseHeader>, 2 hash: u32, 3 compact_revision: i64, }
+    HashKvResponse {
+        1 header: Option<ResponseHeader>, 2 hash: u32, 3 compact_revision: i64, 4 hash_revision: i64,
+    }
     /// A part of a snapshot.
     #[non_exhaustive]
     SnapshotResponse { 1 header: Option<ResponseHeader>, 2 remaining_bytes: u64, 3 blob: Bytes, }

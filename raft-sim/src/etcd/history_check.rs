@@ -184,8 +184,12 @@ impl<'a> ModelHistory<'a> {
             }
             (Call::Hash(request), Response::Hash(response)) => {
                 let asked = if request.revision > 0 { request.revision } else { shown };
+                let hashed = std::mem::take(&mut response.hash_revision);
+                let revision = state_at(&self.states, asked).revision;
+                let named = state_at(&self.states, hashed).revision;
+                assert_eq!(named, revision, "Etcd: {record:?} names another revision for its hash");
                 let hash = std::mem::take(&mut response.hash);
-                let known = hashes.entry(state_at(&self.states, asked).revision).or_insert(hash);
+                let known = hashes.entry(revision).or_insert(hash);
                 assert_eq!(*known, hash, "Etcd: {record:?} has another hash than an earlier call");
             }
             _ => {}

@@ -152,6 +152,7 @@ impl EtcdModel<'_> {
                     header: self.header(),
                     hash: 0,
                     compact_revision,
+                    hash_revision: 0,
                 }));
             }
             Call::Grant(grant) => return self.grant(grant).map(Response::Grant),

@@ -138,6 +138,7 @@ pub(super) async fn status(call: &Call, _: Empty) -> Result<StatusResponse, Erro
         errors,
         db_size_in_use: db_size,
         is_learner: own.is_some_and(is_learner),
+        db_size_quota: max_store_bytes(call.node.handle()).cast_signed(),
     })
 }
 
@@ -148,12 +149,17 @@ fn alarms(call: &Call) -> Vec<AlarmMember> {
     is_full.then_some(no_space).into_iter().collect()
 }
 
+/// Returns the store's quota, or 0 if it has none.
+fn max_store_bytes(node: &Node) -> u64 {
+    (node.config().limits.store_mib as u64) << 20
+}
+
 /// Whether the store's quota leaves no room for another key, or for a large value.
 fn is_store_full(node: &Node) -> bool {
     let config = node.config();
     let metrics = node.node_metrics();
     let max_keys = config.limits.keys as u64;
-    let max_bytes = (config.limits.store_mib as u64) << 20;
+    let max_bytes = max_store_bytes(node);
     let large_value = (config.max_value_bytes as u64).min(max_bytes / 10);
     (max_keys > 0 && metrics.store_keys.get() >= max_keys)
         || (max_bytes > 0 && metrics.store_bytes.get() + large_value > max_bytes)

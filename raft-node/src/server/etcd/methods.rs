@@ -98,7 +98,7 @@ const DOWNGRADE: &str = "the cluster runs raft-server, which has no versions of 
 const SWITCH: &str = "the nodes' settings decide whether clients need a token: see --token-file";
 const USERS: &str = "access tokens replace users and roles here: create one with raft-server client tokens, \
                      and give it as the password";
-const UNKNOWN: &str = "raft-server does not know this call: it offers the API of etcd 3.5";
+const UNKNOWN: &str = "raft-server does not know this call: it offers the API of etcd 3.6";
 
 /// All calls. The search is linear, so the most frequent ones come first. The last row stands for all others.
 #[rustfmt::skip]
