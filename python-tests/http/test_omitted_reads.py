@@ -60,9 +60,9 @@ def test_after_a_write_only_an_omitted_read_has_an_error(node: RaftNode) -> None
     assert (missing, counted["count"]) == ({"items": [], "count": 0, "more": False}, len(KEYS))
 
 
-@pytest.mark.full
 def test_python_notices_an_omitted_read_in_a_nested_transaction(node: RaftNode) -> None:
     nested = first_match([([], [Key("n").increment(), *(Key(key).get() for key in KEYS)])])
     with pytest.raises(TooLargeError, match="was applied") as applied:
         node.txn([], [nested])
     assert applied.value.maybe_happened
+    assert applied.value.code == "result_lost"

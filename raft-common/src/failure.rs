@@ -108,13 +108,15 @@ failure_codes! {
     LeaseNotFound = "lease_not_found",
     /// The node does not know the requested revision, or not all changes since.
     Compacted = "compacted",
+    /// The write was applied, but its result is incomplete or cannot be read. A retry would apply it again.
+    ResultLost = "result_lost",
 }
 
 impl FailureCode {
     /// Whether a write with this failure may have happened, or may still happen.
     #[must_use]
     pub fn maybe_happened(self) -> bool {
-        matches!(self, FailureCode::OutcomeUnknown | FailureCode::Interrupted)
+        matches!(self, FailureCode::OutcomeUnknown | FailureCode::Interrupted | FailureCode::ResultLost)
     }
 
     /// Whether the cluster is unavailable for now, as [`Failure::is_retryable`] asks.
@@ -192,7 +194,7 @@ pub fn omitted_read(has_written: bool) -> Failure {
     }
     let message = "the transaction was applied, but what it read is over 8 MiB: do not retry it, and \
                    read fewer keys in one transaction";
-    Failure::new(FailureCode::OutcomeUnknown, message)
+    Failure::new(FailureCode::ResultLost, message)
 }
 
 impl From<InvalidJson> for Failure {
@@ -223,6 +225,13 @@ mod tests {
     fn each_failure_code_has_a_unique_name() {
         let words: BTreeSet<&str> = FailureCode::ALL.iter().map(|code| code.as_str()).collect();
         assert_eq!(words.len(), FailureCode::ALL.len());
+    }
+
+    #[test]
+    fn an_applied_transaction_with_an_omitted_read_is_not_retryable() {
+        let applied = omitted_read(true);
+        assert!(applied.maybe_happened());
+        assert!(!applied.is_retryable() && !applied.code.is_transient());
     }
 
     #[test]

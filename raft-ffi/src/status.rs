@@ -75,12 +75,14 @@ pub enum raft_status {
     RAFT_LEASE_NOT_FOUND = 33,
     /// The requested revision, or some of the changes since, were compacted.
     RAFT_COMPACTED = 34,
+    /// The write was applied, but its result is incomplete. A retry would apply it again.
+    RAFT_RESULT_LOST = 35,
 }
 
 use raft_status::*;
 
 /// Each status with its name. For failures, this is the word of [`FailureCode::as_str`].
-const NAMES: [(raft_status, &CStr); 30] = [
+const NAMES: [(raft_status, &CStr); 31] = [
     (RAFT_OK, c"ok"),
     (RAFT_NOT_FOUND, c"not_found"),
     (RAFT_NULL_ARGUMENT, c"null_argument"),
@@ -111,6 +113,7 @@ const NAMES: [(raft_status, &CStr); 30] = [
     (RAFT_CONDITION_FAILED, c"condition_failed"),
     (RAFT_LEASE_NOT_FOUND, c"lease_not_found"),
     (RAFT_COMPACTED, c"compacted"),
+    (RAFT_RESULT_LOST, c"result_lost"),
 ];
 
 fn find(code: i32) -> Option<(raft_status, &'static CStr)> {
@@ -184,7 +187,7 @@ mod tests {
     #[test]
     fn status_numbers_are_stable() {
         let numbers: Vec<i32> = NAMES.iter().map(|(status, _)| *status as i32).collect();
-        let given: Vec<i32> = (0..=4).chain(10..=34).collect();
+        let given: Vec<i32> = (0..=4).chain(10..=35).collect();
         assert_eq!(numbers, given);
         assert_eq!((RAFT_NO_LEADER as i32, RAFT_OUTCOME_UNKNOWN as i32, RAFT_FORKED as i32), (16, 19, 29));
     }
@@ -203,6 +206,7 @@ mod tests {
     fn statuses_with_an_unknown_outcome() {
         let maybe = |status: raft_status| raft_status_maybe_happened(status as i32);
         assert!(maybe(RAFT_OUTCOME_UNKNOWN) && maybe(RAFT_INTERRUPTED) && maybe(RAFT_PANIC));
+        assert!(maybe(RAFT_RESULT_LOST));
         assert!(!maybe(RAFT_OK) && !maybe(RAFT_NOT_FOUND) && !maybe(RAFT_NO_LEADER) && !maybe(RAFT_TIMEOUT));
         assert!(raft_status_maybe_happened(-1) && raft_status_maybe_happened(i32::MAX));
     }

@@ -257,8 +257,7 @@ impl Store {
     /// `LeaseNotFound` instead if its `otherwise` branch has writes, because that branch has not run either.
     ///
     /// `TooLarge` if a read could return none of its keys, because the earlier ones have returned 8 MiB. If
-    /// the transaction has also written, the code is `OutcomeUnknown`, and the message says that it was
-    /// applied.
+    /// the transaction has also written, the code is `ResultLost`.
     pub async fn txn(&self, txn: Txn) -> Result<TxnResponse, Failure> {
         let fences: Vec<_> = txn.conditions.iter().flat_map(|compare| compare.fences.clone()).collect();
         let is_fenced = !fences.is_empty();

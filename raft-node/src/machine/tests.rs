@@ -390,6 +390,7 @@ fn a_bad_query_or_result_stops_no_node() {
     }
     let applied = node.propose(&3, patient()).unwrap_err();
     assert!(applied.maybe_happened() && applied.message.contains("was applied"), "{applied}");
+    assert_eq!((applied.code, applied.is_retryable()), (FailureCode::ResultLost, false));
     assert_eq!(node.query(&0, patient()).unwrap(), BTreeMap::new());
     let endpoints = vec![node.node().inner().config().advertised()];
     let client = AppClient::<Sum>::new(ClientConfig { endpoints, ..ClientConfig::default() }).unwrap();

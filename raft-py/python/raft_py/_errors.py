@@ -55,10 +55,16 @@ class BadRequestError(RaftError, ValueError):
 
 
 class TooLargeError(BadRequestError):
-    """A key or value is too large, a transaction has read too much, or so has a query. If `maybe_happened`
-    is true, the transaction's writes were applied."""
+    """A key or value is too large, a transaction has read too much, or so has a query. Only its subclass
+    `ResultLostError` means that the transaction's writes were applied."""
 
     code = "too_large"
+
+
+class ResultLostError(TooLargeError):
+    """A transaction was applied, but has read too much for its result. A retry would apply it again."""
+
+    code = "result_lost"
 
 
 class ConfigError(RaftError, ValueError):

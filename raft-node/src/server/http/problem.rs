@@ -213,7 +213,10 @@ impl From<FailureCode> for Code {
             FailureCode::DiskFull => Code::DiskFull,
             FailureCode::ShuttingDown => Code::ShuttingDown,
             FailureCode::Failed => Code::Failed,
-            FailureCode::Timeout | FailureCode::OutcomeUnknown | FailureCode::Interrupted => Code::Timeout,
+            FailureCode::Timeout
+            | FailureCode::OutcomeUnknown
+            | FailureCode::Interrupted
+            | FailureCode::ResultLost => Code::Timeout,
             // Only clients and starting nodes fail like this.
             FailureCode::Config
             | FailureCode::Listen
