@@ -354,7 +354,10 @@ fn holder(lock: &File) -> String {
     let read = lock.read_at(&mut text, 0).unwrap_or(0);
     let pid = String::from_utf8_lossy(&text[..read]);
     match pid.trim().parse::<u32>() {
-        Ok(pid) if pid == std::process::id() => format!("this very process ({pid})"),
+        // Containers that share a volume number their processes independently.
+        Ok(pid) if pid == std::process::id() => {
+            format!("this very process, or by process {pid} of another container")
+        }
         Ok(pid) => format!("process {pid}"),
         Err(_) => "another process".to_owned(),
     }

@@ -185,7 +185,8 @@ fn a_directory_is_locked_exclusively() {
     let root = temporary();
     let first = open(root.path());
     let text = refusal(root.path());
-    assert!(text.contains(&format!("is in use by this very process ({})", std::process::id())), "{text}");
+    let holders = format!("this very process, or by process {} of another container: ", std::process::id());
+    assert!(text.contains(&holders), "{text}");
     let (disk, _completions) = spawn(first);
     assert!(matches!(DataDir::open(root.path()), Err(DataDirError::Locked { .. })));
     drop(disk);
