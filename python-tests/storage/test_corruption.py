@@ -100,6 +100,7 @@ def test_a_torn_tail_is_truncated_and_reported(stable_cluster: Cluster, lost: in
     told = [line for line in victim.log_text().splitlines() if path.name in line]
     assert told, victim.log_text()
     assert "removed an incomplete write" in told[0]
+    assert "acknowledged" not in told[0], "a corrupted write that was acknowledged looks the same"
     assert len(cluster.assert_stores_equal()) == 60
 
 
