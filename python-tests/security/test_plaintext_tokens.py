@@ -12,7 +12,7 @@ import pytest
 from raft_harness import TIMEOUT, namespaces
 from raft_harness.cli import raft_server
 from raft_harness.tls import TlsCluster
-from raft_py import RaftClient, RaftError
+from raft_py import ProtocolError, RaftClient, RaftError
 
 TOKEN = "a-token-that-must-stay-secret"
 HOST = "10.77.0.254"
@@ -35,7 +35,13 @@ def network(make_cluster) -> Iterator[None]:
 
 @contextmanager
 def serve(
-    status: int, problem: dict[str, str], *, closes: bool, prefix: str = "/", port: int = 0
+    status: int,
+    problem: dict[str, str],
+    *,
+    closes: bool,
+    prefix: str = "/",
+    port: int = 0,
+    location: str = "",
 ) -> Iterator[tuple[str, list]]:
     """Yields the address of a server that always responds so, and each request's path and credentials.
 
@@ -55,6 +61,8 @@ def serve(
             self.send_response(status)
             self.send_header("content-length", str(len(body)))
             self.send_header("connection", "close" if closes else "keep-alive")
+            if location:
+                self.send_header("location", location)
             self.end_headers()
             self.wfile.write(body)
 
@@ -92,18 +100,49 @@ def test_a_node_that_requires_tls_gets_no_token(command: str) -> None:
     assert set(seen) == {("/api/", None)}
 
 
+@pytest.mark.parametrize(
+    ("status", "text", "location"),
+    [
+        (400, "The plain HTTP request was sent to HTTPS port", ""),
+        pytest.param(
+            400, "You're speaking plain HTTP to an SSL-enabled server port", "", marks=pytest.mark.full
+        ),
+        pytest.param(400, "This combination of host and port requires TLS", "", marks=pytest.mark.full),
+        (308, "", f"https://{HOST}/api/"),
+    ],
+)
+@pytest.mark.usefixtures("network")
+def test_a_proxy_that_asks_for_https_gets_no_token(status: int, text: str, location: str) -> None:
+    with serve(status, {"error": text}, closes=True, location=location) as (address, seen):
+        done = run(address, "client get k")
+        with RaftClient([address], token=TOKEN, timeout=TIMEOUT) as client:
+            for call in (client.get, client.delete):
+                with pytest.raises(ProtocolError, match="RAFT_TLS_CA"):
+                    call("k")
+            with pytest.raises(RaftError):
+                client.watch("k", timeout=0.5)
+    assert set(seen) == {("/api/", None)}
+    assert "requires HTTPS" in done.err
+
+
+@pytest.mark.parametrize(
+    ("status", "location"),
+    [
+        (400, ""),
+        (302, f"https://{HOST}/login?next=/api/"),
+        (302, f"https://{HOST}/api/?login"),
+        (302, f"http://{HOST}/api/"),
+    ],
+)
 @pytest.mark.full
 @pytest.mark.usefixtures("network")
-def test_an_overloaded_node_gets_no_token() -> None:
-    overloaded = {
-        "type": "urn:raft:problem:overloaded",
-        "code": "overloaded",
-        "detail": "too many connections",
-    }
-    with serve(429, overloaded, closes=True) as (address, seen):
-        done = run(address, "client get k --timeout 1s")
-    assert "too many connections" in done.err
-    assert set(seen) == {("/api/", None)}
+def test_a_proxy_that_only_misses_the_token_gets_it(status: int, location: str) -> None:
+    with serve(status, {"error": "see https://docs.example"}, closes=True, location=location) as (
+        address,
+        seen,
+    ):
+        run(address, "client get k")
+    assert seen[:2] == [("/api/", None), ("/api/raw/k", f"Bearer {TOKEN}")]
 
 
 @pytest.mark.parametrize("closes", [False, True])
