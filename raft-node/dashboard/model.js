@@ -125,7 +125,7 @@ function complete({ servedBy, quorum, members: seen, now, isFirst, leaderlessSin
     })
     // Hide former members that do not answer.
     .filter((member) => member.role !== "none" || member.reach === "up")
-    // Two endpoints may lead to one node. A node of 0.12.0 also reports a member under the name that responds at its address.
+    // Two endpoints may lead to one node.
     .filter((member, _, all) => member === preferred(all.filter(({ id }) => id === member.id), known));
   const belong = members.filter((member) => member.role !== "none");
   const voters = areRolesKnown ? quorum?.voters.length || known.filter(({ role }) => role === "voter").length : members.length;
