@@ -134,6 +134,18 @@ def cancel_client_call(target, key, value):
     wait_for(target.client.set(key, value))
 
 
+def cancel_multiplexed_call(target, key, value):
+    async def write_beside_a_read():
+        read = asyncio.ensure_future(target.client.get("setup"))
+        try:
+            await asyncio.sleep(0.1)  # The read is in flight, unless the node has a leader.
+            await target.client.set(key, value)
+        finally:
+            read.cancel()
+
+    wait_for(write_beside_a_read())
+
+
 def cancel_embedded_call(target, key, value):
     wait_for(call_async(target.shared.set, key, "v" * len(value)))
 
@@ -153,6 +165,7 @@ WAYS = {
     f"cancelled-campaign/{LEASE}": cancel_campaign,
     "cancelled-embedded": cancel_embedded_call,
     "cancelled-aio": cancel_node_call,
+    "cancelled-multiplexed": cancel_multiplexed_call,
 }
 
 

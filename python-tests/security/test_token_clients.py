@@ -376,9 +376,9 @@ def test_the_dashboard_lends_its_token_only_to_its_user(guarded: Cluster, root: 
 
 
 @pytest.mark.parametrize("protocol", ["raft-frames", "raft-http2"])
-@pytest.mark.full
-def test_clients_of_0_12_0_still_multiplex(guarded: Cluster, protocol: str) -> None:
+def test_the_liveness_probe_never_switches_protocols(guarded: Cluster, protocol: str) -> None:
+    """A proxy may publish only that path."""
     headers = f"connection: upgrade\r\nupgrade: {protocol}\r\nauthorization: Bearer {ROOT}\r\n"
     with guarded[0].http.connect() as connection:
         connection.sendall(f"GET /livez HTTP/1.1\r\nhost: x\r\n{headers}\r\n".encode())
-        assert connection.recv(65536).startswith(b"HTTP/1.1 101")
+        assert connection.recv(65536).startswith(b"HTTP/1.1 200")

@@ -409,23 +409,14 @@ impl Endpoint {
         }
     }
 
-    /// As [`Endpoint::stream`], to one address of the host.
-    pub(super) async fn checked_stream_to(
-        &self,
-        peer: SocketAddr,
-        end: Instant,
-    ) -> Result<Stream, TransportError> {
-        let stream = self.stream_to(&[peer], end).await.map_err(TransportError::NotSent)?;
-        self.check_plaintext(stream, end).await
-    }
-
     /// Opens a connection to one address of the host.
     pub(super) async fn dial_to(
         &self,
         peer: SocketAddr,
         end: Instant,
     ) -> Result<Http1Connection, TransportError> {
-        let stream = self.checked_stream_to(peer, end).await?;
+        let stream = self.stream_to(&[peer], end).await.map_err(TransportError::NotSent)?;
+        let stream = self.check_plaintext(stream, end).await?;
         self.handshake(stream, CloseMode::Close).await
     }
 

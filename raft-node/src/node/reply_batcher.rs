@@ -20,7 +20,7 @@ use tokio::sync::oneshot;
 
 use super::RequestError;
 use super::delete_log::PendingDelete;
-use crate::api::disconnect::DisconnectFlag;
+use crate::api::disconnect::RequestFlag;
 
 /// How long a batch may stay undelivered. Its caller may not be polled, although the other callers wait.
 const MAX_DELIVERY_DELAY: Duration = Duration::from_millis(5);
@@ -58,7 +58,7 @@ impl NodeReply {
 pub(crate) struct ReplySender {
     sender: oneshot::Sender<NodeReply>,
     thread: u64,
-    disconnect: Option<DisconnectFlag>,
+    disconnect: Option<RequestFlag>,
     delete: Option<Box<PendingDelete>>,
 }
 
@@ -75,7 +75,7 @@ impl ReplySender {
         sender: oneshot::Sender<NodeReply>,
         delete: Option<Box<PendingDelete>>,
     ) -> ReplySender {
-        ReplySender { disconnect: DisconnectFlag::current(), delete, ..sender.into() }
+        ReplySender { disconnect: RequestFlag::current(), delete, ..sender.into() }
     }
 
     /// Logs the write if it has deleted many keys.
@@ -87,12 +87,12 @@ impl ReplySender {
 
     /// Whether the caller has certainly given up.
     pub(super) fn is_cancelled(&self) -> bool {
-        self.sender.is_closed() || self.disconnect.as_ref().is_some_and(DisconnectFlag::has_cancelled)
+        self.sender.is_closed() || self.disconnect.as_ref().is_some_and(RequestFlag::has_cancelled)
     }
 
     /// Also true if the client has only closed its sending side, which looks the same.
     pub(super) fn may_be_gone(&self) -> bool {
-        self.sender.is_closed() || self.disconnect.as_ref().is_some_and(DisconnectFlag::may_have_disconnected)
+        self.sender.is_closed() || self.disconnect.as_ref().is_some_and(RequestFlag::may_have_disconnected)
     }
 
     /// Sends the reply without batching.

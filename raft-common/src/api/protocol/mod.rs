@@ -69,9 +69,6 @@ pub const RAFT_WATCH_MEMBERS: HeaderName = HeaderName::from_static("raft-watch-m
 /// waits for the client's preface. Unlike for gRPC, it serves the connection also without a leader.
 pub const HTTP2_UPGRADE_PROTOCOL: &str = "raft-http2";
 
-/// The path of the liveness probe, which needs no token.
-pub const LIVENESS_PATH: &str = "/livez";
-
 /// The path at which a client switches to HTTP/2 or to the multiplexed protocol. It is outside `/api/`, so
 /// that a proxy which passes only that prefix, or only health checks, does not pass it.
 pub const MULTIPLEX_PATH: &str = "/multiplex";

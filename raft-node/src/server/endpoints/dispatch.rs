@@ -156,10 +156,6 @@ impl Handler for Api {
         !self.streams.iter().any(|stream| path.starts_with(stream)) && !Etcd::is_long(path)
     }
 
-    fn upgrades_liveness_probe(&self) -> bool {
-        self.node.authenticator().needs_token()
-    }
-
     fn accepts_http2(&self) -> bool {
         self.etcd.accepts_connections()
     }

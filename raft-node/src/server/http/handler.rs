@@ -49,12 +49,6 @@ pub(crate) trait Handler: Send + Sync + 'static {
         false
     }
 
-    /// Whether `/livez` also switches protocols, as clients up to release 0.12.0 ask. That is safe only if
-    /// calls need tokens, because a proxy may publish this path alone. To be removed after release 0.13.0.
-    fn upgrades_liveness_probe(&self) -> bool {
-        false
-    }
-
     /// Whether to serve a new HTTP/2 connection.
     fn accepts_http2(&self) -> bool {
         true

@@ -13,6 +13,8 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 
+use super::MAX_CANCELLATIONS;
+use crate::api::disconnect::check_client;
 use crate::client::{MultiplexedConnection, TransportError};
 use crate::server::http::body::RequestBody;
 use crate::server::http::connections::Connections;
@@ -22,7 +24,8 @@ use crate::server::http::response::{self, Response};
 use crate::server::http::server;
 use crate::server::http::timeouts::ConnectionState;
 
-/// Answers with the path and the body. The answer to `/slow` waits until the test allows it.
+/// Answers with the path and the body. The answer to `/slow` waits until the test allows it, and is `gone`
+/// if its caller has given up.
 struct Echo {
     release: Notify,
     can_multiplex: bool,
@@ -37,6 +40,9 @@ impl Handler for Echo {
         let path = parts.uri.path();
         if path == "/slow" {
             self.release.notified().await;
+            if check_client().is_err() {
+                return response::json(b"gone".to_vec());
+            }
         }
         let body = match body {
             RequestBody::Whole(body) => &body[..],
@@ -87,11 +93,31 @@ async fn ask(
     path: &str,
     body: Bytes,
 ) -> Result<ApiResponse, TransportError> {
+    connection.exchange([&head(path)[..], &body].concat()).await
+}
+
+fn head(path: &str) -> Vec<u8> {
     let call = CallHead { method: "POST", target: path, timeout_ms: None, content_type: None, step: None };
     let mut encoded = Vec::new();
     frames::encode(&call, &mut encoded);
-    encoded.extend_from_slice(&body);
-    connection.exchange(encoded).await
+    encoded
+}
+
+/// Reads the head of a request or response.
+async fn read_http_head(stream: &mut TcpStream) -> String {
+    let mut head = String::new();
+    while !head.ends_with("\r\n\r\n") {
+        head.push(char::from(stream.read_u8().await.unwrap()));
+    }
+    head
+}
+
+/// Returns the number and content of the next frame.
+async fn read_frame(stream: &mut TcpStream) -> (u64, Vec<u8>) {
+    let mut content = vec![0; stream.read_u32_le().await.unwrap() as usize];
+    let number = stream.read_u64_le().await.unwrap();
+    stream.read_exact(&mut content).await.unwrap();
+    (number, content)
 }
 
 #[tokio::test]
@@ -197,4 +223,51 @@ async fn a_stopping_server_completes_calls_in_flight() {
 #[tokio::test]
 async fn an_older_node_has_no_such_connections() {
     assert!(start(false).await.connection().await.is_none());
+}
+
+#[tokio::test]
+async fn a_cancellation_affects_only_its_call_and_outlasts_any_number_of_later_ones() {
+    let server = start(true).await;
+    let mut stream = TcpStream::connect(server.address).await.unwrap();
+    let upgrade = "GET /multiplex HTTP/1.1\r\nhost: h\r\nupgrade: raft-frames\r\nconnection: upgrade\r\n\r\n";
+    stream.write_all(upgrade.as_bytes()).await.unwrap();
+    assert!(read_http_head(&mut stream).await.contains("raft-cancel: 1\r\n"));
+    let mut out = Vec::new();
+    for number in 1..=3 {
+        frames::push(&mut out, number, &head("/slow"));
+    }
+    frames::push_cancellation(&mut out, 2);
+    for number in (5..).take(3 * MAX_CANCELLATIONS) {
+        frames::push_cancellation(&mut out, number);
+    }
+    frames::push(&mut out, 4, &head("/"));
+    stream.write_all(&out).await.unwrap();
+    assert_eq!(read_frame(&mut stream).await.0, 4);
+    server.echo.release.notify_waiters();
+    for _ in 1..=3 {
+        let (number, content) = read_frame(&mut stream).await;
+        assert_eq!(content.ends_with(b"gone"), number == 2, "call {number}");
+    }
+}
+
+#[tokio::test]
+async fn a_dropped_call_is_cancelled_before_the_next_one_if_the_node_accepts_that() {
+    for header in ["raft-cancel: 1\r\n", ""] {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let stream = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        let (mut node, _) = listener.accept().await.unwrap();
+        node.write_all(format!("HTTP/1.1 101 Switching Protocols\r\n{header}\r\n").as_bytes()).await.unwrap();
+        let connection =
+            MultiplexedConnection::open(Stream::Plain(stream), "node", None).await.unwrap().unwrap();
+        read_http_head(&mut node).await;
+        tokio::select! {
+            _ = ask(&connection, "/first", Bytes::new()) => panic!("nothing responds"),
+            frame = read_frame(&mut node) => assert_eq!(frame, (1, head("/first"))),
+        }
+        tokio::spawn(async move { ask(&connection, "/next", Bytes::new()).await });
+        if !header.is_empty() {
+            assert_eq!(read_frame(&mut node).await, (1, Vec::new()));
+        }
+        assert_eq!(read_frame(&mut node).await, (2, head("/next")));
+    }
 }
