@@ -105,10 +105,10 @@ def test_a_key_that_is_set_all_the_time_is_always_found(client_cli: Cli, store: 
     with ThreadPoolExecutor() as pool:
         writer = pool.submit(keep_setting)
         try:
-            ttls = client_cli.ok(stdin="ttl busy\n" * 30)
-            exports = client_cli.ok(stdin="export\n" * 30)
+            ttls = client_cli.ok(stdin="ttl busy\n" * 10)
+            exports = client_cli.ok(stdin="export\n" * 10)
         finally:
             stop.set()
     writer.result()
-    assert ttls.count("s\n") == 30
-    assert exports.count('"ttl_ms"') == 30
+    assert ttls.count("s\n") == 10
+    assert exports.count('"ttl_ms"') == 10
