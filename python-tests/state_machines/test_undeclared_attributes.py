@@ -21,6 +21,7 @@ from raft_harness.process import REPOSITORY
 from raft_py import BadRequestError, ConfigError, replicated
 from raft_py._objects.codec import Codec
 from raft_py._objects.machine_host import MachineHost, SnapshotFailure
+from raft_py._objects.on_disk import OnDisk, OnDiskHost
 from raft_py.batteries import ReplDict, ReplQueue
 
 
@@ -233,6 +234,31 @@ def test_a_call_with_an_unknown_field_is_refused_from_cluster_version_10():
     with pytest.raises(BadRequestError, match="a call has no field 'kwargs'"):
         host.protocol.decode_result(host.apply([(2, call)])[0])
     assert shop.orders
+
+
+class Journal(OnDisk):
+    mark = None
+
+    def open(self, _folder):
+        return self.mark
+
+    def save(self, mark):
+        self.mark = mark
+
+    def copy(self, _folder):
+        pass
+
+    @replicated
+    def clear(self):
+        pass
+
+
+def test_a_state_on_disk_still_refuses_it_after_a_restart(tmp_path):
+    host = OnDiskHost(journal := Journal())
+    host.level_raised(10)
+    host.save("mark")
+    (restarted := OnDiskHost(journal)).open(tmp_path)
+    assert b"no field" in restarted.apply([(1, b'{"call":"clear","kwargs":{}}')])[0]
 
 
 def test_a_thread_may_change_a_cache_during_a_snapshot(monkeypatch):
