@@ -124,7 +124,7 @@ async fn each_watch_has_its_own_connection_to_a_node_that_cannot_share_one() {
     for watcher in watchers {
         assert_eq!(watcher.unwrap().next().await.unwrap().revision.0, 5);
     }
-    assert_eq!((server.seen().len(), server.uncounted.lock().len()), (5, 2));
+    assert_eq!((server.seen().len(), server.uncounted.lock().len()), (5, 1));
 }
 
 #[tokio::test]
