@@ -64,7 +64,8 @@ class Places(Reports):
         self.db.execute("INSERT INTO boxes VALUES (?, 0, 1)", (number,))
         while how == "sleep":
             time.sleep(0.01)
-        self.add(how)
+        if how == "read":
+            self.db.execute(ENDLESS)
         return [box for (box,) in self.db.execute("SELECT id FROM boxes ORDER BY id")]
 
 
