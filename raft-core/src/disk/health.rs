@@ -18,15 +18,6 @@ pub enum DiskFault {
     ProcessLimit,
 }
 
-impl DiskFault {
-    /// The adapter for the released `DiskFull` variants of events, which carry only a message.
-    #[doc(hidden)]
-    #[must_use]
-    pub(crate) fn of_released_reason(reason: &str) -> DiskFault {
-        if reason.contains(DiskHealth::GONE) { DiskFault::DirectoryGone } else { DiskFault::NoSpace }
-    }
-}
-
 /// The health of a server's disk, as far as its replica can tell.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DiskHealth {
@@ -44,9 +35,6 @@ pub struct DiskHealth {
 }
 
 impl DiskHealth {
-    /// In the reason of `Event::DiskFull`, this text stands for [`DiskFault::DirectoryGone`].
-    pub const GONE: &str = "it was deleted, moved or replaced while the node ran";
-
     /// Why the log cannot be extended, if it cannot.
     #[must_use]
     pub fn fault(&self) -> Option<DiskFault> {

@@ -292,7 +292,7 @@ mod tests {
     #[test]
     fn the_commit_rule_follows_the_fault_and_not_its_message() {
         for (fault, reason, commits) in
-            [(DiskFault::DirectoryGone, "", false), (DiskFault::NoSpace, DiskHealth::GONE, true)]
+            [(DiskFault::DirectoryGone, "", false), (DiskFault::NoSpace, "it was deleted", true)]
         {
             let mut replica = leader();
             let command = Command { session: None, data: Bytes::new() };

@@ -97,7 +97,7 @@ const FILE_SIZE_LIMIT: &str = "the file would be larger than this process may ma
 /// Replaces "Too many open files".
 const NO_DESCRIPTORS: &str = "this process may not open more files (ulimit -n)";
 /// The error of a directory or segment that is open, but no longer at its path.
-const GONE: &str = raft_core::replica::DiskHealth::GONE;
+const GONE: &str = "it was deleted, moved or replaced while the node ran";
 
 impl DiskFailure {
     /// Whether a limit of this process is the cause. More disk space would not help.
