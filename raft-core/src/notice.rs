@@ -1,5 +1,7 @@
 //! Notices: events that an operator should know about.
 
+mod role_reason;
+
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt;
@@ -9,18 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::types::{Incarnation, Level, LogIndex, NodeId, StateHash, Term};
 
-/// The reasons of role changes that a history classifies. Released nodes send these texts, so they must not
-/// change.
-pub(crate) mod role_reason {
-    pub(crate) const DISK_HANGS: &str = "its disk hangs";
-    pub(crate) const REMOVED: &str = "it is no longer a member";
-    pub(crate) const QUORUM_LOST: &str = "a majority was not heard for an election timeout";
-    pub(crate) const LATER_TERM_OF_VOTER: &str = "a voter is in a later term";
-    pub(crate) const LATER_TERM_OF_FOLLOWER: &str = "a follower is in a later term";
-    pub(crate) const LATER_TERM_OF_CANDIDATE: &str = "a candidate is in a later term";
-    pub(crate) const LEADER_IS_ALIVE: &str = "a leader was heard";
-    pub(crate) const TRANSFER: &str = "the leader hands over";
-}
+pub use role_reason::RoleReason;
 
 /// An event that an operator should know about.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -32,7 +23,7 @@ pub enum Notice {
         /// The server's term.
         term: Term,
         /// The reason.
-        reason: &'static str,
+        reason: RoleReason,
     },
     /// This server follows a leader.
     Following {

@@ -7,7 +7,7 @@ use rand_chacha::rand_core::Rng;
 
 use super::{Consensus, FollowerState, RoleState, Startup, Votes};
 use crate::message::{Message, RequestVote, VoteReply};
-use crate::notice::{Notice, Role, role_reason};
+use crate::notice::{Notice, Role, RoleReason};
 use crate::types::{NodeId, Term, Time};
 
 /// After a leader's process died, the follower with the highest priority and lowest id starts an election at
@@ -82,7 +82,7 @@ impl Consensus {
         match &mut self.role {
             RoleState::Follower(following) => following.leader = None,
             RoleState::Leader(_) => {}
-            RoleState::PreCandidate(_) | RoleState::Candidate(_) => self.step_down("it is no voter any more"),
+            RoleState::PreCandidate(_) | RoleState::Candidate(_) => self.step_down(RoleReason::NoLongerVoter),
         }
     }
 
@@ -100,9 +100,9 @@ impl Consensus {
             self.role = RoleState::PreCandidate(votes);
         }
         let reason = match role {
-            Role::Candidate if transfer => role_reason::TRANSFER,
-            Role::Candidate => "a majority would vote for it",
-            _ => "no leader was heard",
+            Role::Candidate if transfer => RoleReason::Transfer,
+            Role::Candidate => RoleReason::PreVoteWon,
+            _ => RoleReason::NoLeaderHeard,
         };
         self.notify(Notice::RoleChanged { role, term: self.term(), reason });
         let request = RequestVote {
@@ -124,7 +124,7 @@ impl Consensus {
     /// Handles a voter's response.
     pub(crate) fn handle_vote_reply(&mut self, from: &NodeId, reply: VoteReply) {
         if reply.refusal.is_some() && reply.term > self.term() {
-            return self.adopt_term(reply.term, None, role_reason::LATER_TERM_OF_VOTER);
+            return self.adopt_term(reply.term, None, RoleReason::LaterTermOfVoter);
         }
         let asked = match self.role {
             RoleState::PreCandidate(_) => reply.pre_vote,
@@ -166,7 +166,7 @@ impl Consensus {
 
     /// Moves to `term` and becomes a follower (paper §5.1: "if a server's current term is smaller, it updates
     /// it").
-    pub(super) fn adopt_term(&mut self, term: Term, leader: Option<&NodeId>, reason: &'static str) {
+    pub(super) fn adopt_term(&mut self, term: Term, leader: Option<&NodeId>, reason: RoleReason) {
         assert!(term >= self.term(), "terms only grow");
         if term > self.term() {
             self.hard_state.term = term;
@@ -203,7 +203,7 @@ impl Consensus {
             && self.stagger() > MIN_STAGGER
             && (!has_equal_log || *rival < self.id)
         {
-            self.step_down("another pre-candidate goes first");
+            self.step_down(RoleReason::OtherPreCandidate);
         }
     }
 

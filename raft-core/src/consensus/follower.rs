@@ -3,7 +3,7 @@
 use super::configuration_history::configuration_in;
 use super::{Configuration, Consensus, RoleState, Startup};
 use crate::message::{AppendEntries, AppendReply, AppendResult, Message, Round};
-use crate::notice::role_reason;
+use crate::notice::RoleReason;
 use crate::types::{Applied, LogIndex, NodeId, Term};
 
 impl Consensus {
@@ -83,7 +83,7 @@ impl Consensus {
     /// Records contact with the leader of this term or of a later one.
     pub(super) fn record_leader_contact(&mut self, from: &NodeId, term: Term) {
         if term > self.term() || self.leader() != Some(from) {
-            self.adopt_term(term.max(self.term()), Some(from), role_reason::LEADER_IS_ALIVE);
+            self.adopt_term(term.max(self.term()), Some(from), RoleReason::LeaderIsAlive);
         }
         self.admission.forget_removal();
         self.restart_election_timer();

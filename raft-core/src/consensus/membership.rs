@@ -21,7 +21,7 @@ use crate::entry::Payload;
 use crate::members::{Change, ChangeRefused, ChangeState};
 use crate::members::{Configuration, Member, MemberRole};
 use crate::message::{IncarnationSource, Round};
-use crate::notice::role_reason;
+use crate::notice::RoleReason;
 use crate::types::{LogIndex, NodeId, Time};
 
 /// A leader transfers leadership to a voter of higher priority only after it has led for this many maximum
@@ -344,7 +344,7 @@ impl Consensus {
         let deadline = self.now + self.timing.election_timeout_max;
         let RoleState::Leader(leadership) = &mut self.role else { return };
         match leadership.changes.steps_down {
-            Some(at) if at <= self.now => self.step_down(role_reason::REMOVED),
+            Some(at) if at <= self.now => self.step_down(RoleReason::Removed),
             Some(_) => {}
             None => {
                 leadership.changes.steps_down = Some(deadline);

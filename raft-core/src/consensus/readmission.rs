@@ -22,6 +22,7 @@ use super::{Consensus, RoleState};
 use crate::entry::Payload;
 use crate::extension::{Extension, ReadmissionRequest, ReadmissionVote};
 use crate::message::VoteRefusal;
+use crate::notice::RoleReason;
 use crate::types::{EntryId, Incarnation, Level, LogIndex, NodeId, Term, Time};
 
 /// This server's state as a candidate in unanimous elections.
@@ -135,7 +136,7 @@ impl Consensus {
 
     fn grant_readmission(&mut self, candidate: &NodeId, request: ReadmissionRequest) -> ReadmissionVote {
         if let Some(term) = request.term {
-            self.adopt_term(term, None, "a quorum was rolled back");
+            self.adopt_term(term, None, RoleReason::QuorumRolledBack);
             self.grant(candidate);
         }
         ReadmissionVote {

@@ -8,6 +8,7 @@ use super::leader::COMMIT_NOTIFY_DELAY;
 use super::progress::ReplicationState;
 use super::{Consensus, RoleState};
 use crate::message::Round;
+use crate::notice::RoleReason;
 use crate::types::{Incarnation, LogIndex, NodeId};
 
 impl Consensus {
@@ -25,7 +26,7 @@ impl Consensus {
             return None;
         }
         if leadership.round == Round::LAST {
-            self.step_down("its term has used up the numbers of heartbeat rounds");
+            self.step_down(RoleReason::RoundsExhausted);
             return None;
         }
         leadership.round = Round(leadership.round.0 + 1);

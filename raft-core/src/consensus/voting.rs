@@ -2,7 +2,7 @@
 
 use super::{Consensus, RoleState};
 use crate::message::{Message, RequestVote, VoteRefusal, VoteReply};
-use crate::notice::{Role, role_reason};
+use crate::notice::{Role, RoleReason};
 use crate::types::{EntryId, NodeId};
 
 impl Consensus {
@@ -20,14 +20,14 @@ impl Consensus {
         let refusal = self.reason_to_refuse(from, request);
         if refusal.is_none() && !request.pre_vote {
             if request.term > self.term() {
-                self.adopt_term(request.term, None, role_reason::LATER_TERM_OF_CANDIDATE);
+                self.adopt_term(request.term, None, RoleReason::LaterTermOfCandidate);
             }
             self.grant(from);
         } else if refusal.is_none() {
             self.yield_to(from, request);
         } else if !request.pre_vote && request.term > self.term() && !self.keeps_its_term(refusal.as_ref()) {
             // The candidate's log is behind, but its later term counts anyway (paper §5.1).
-            self.adopt_term(request.term, None, role_reason::LATER_TERM_OF_CANDIDATE);
+            self.adopt_term(request.term, None, RoleReason::LaterTermOfCandidate);
         }
         let term = if request.pre_vote && refusal.is_none() { request.term } else { self.term() };
         VoteReply { term, pre_vote: request.pre_vote, refusal }

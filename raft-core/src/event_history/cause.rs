@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::HistoryRecord;
-use crate::notice::role_reason;
+use crate::notice::RoleReason;
 
 /// Why a node changed its role, or why it cannot write to its disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -29,16 +29,16 @@ pub enum EventCause {
 
 impl EventCause {
     /// Returns the cause of a role change of this server.
-    pub(super) fn of_role_change(reason: &'static str) -> Option<EventCause> {
+    pub(super) fn of_role_change(reason: RoleReason) -> Option<EventCause> {
         match reason {
-            role_reason::DISK_HANGS => Some(EventCause::DiskHangs),
-            role_reason::REMOVED => Some(EventCause::Removed),
-            role_reason::QUORUM_LOST => Some(EventCause::QuorumLost),
-            role_reason::LATER_TERM_OF_VOTER
-            | role_reason::LATER_TERM_OF_FOLLOWER
-            | role_reason::LATER_TERM_OF_CANDIDATE
-            | role_reason::LEADER_IS_ALIVE => Some(EventCause::LaterTerm),
-            role_reason::TRANSFER => Some(EventCause::Transfer),
+            RoleReason::DiskHangs => Some(EventCause::DiskHangs),
+            RoleReason::Removed => Some(EventCause::Removed),
+            RoleReason::QuorumLost => Some(EventCause::QuorumLost),
+            RoleReason::LaterTermOfVoter
+            | RoleReason::LaterTermOfFollower
+            | RoleReason::LaterTermOfCandidate
+            | RoleReason::LeaderIsAlive => Some(EventCause::LaterTerm),
+            RoleReason::Transfer => Some(EventCause::Transfer),
             _ => None,
         }
     }
@@ -59,17 +59,22 @@ mod tests {
     /// The texts are literals, because the CLI and dashboard of 0.13.0 still classify them.
     #[test]
     fn role_changes_have_their_causes() {
-        for (reason, cause) in [
-            ("its disk hangs", Some(EventCause::DiskHangs)),
-            ("it is no longer a member", Some(EventCause::Removed)),
-            ("a majority was not heard for an election timeout", Some(EventCause::QuorumLost)),
-            ("a voter is in a later term", Some(EventCause::LaterTerm)),
-            ("a follower is in a later term", Some(EventCause::LaterTerm)),
-            ("a candidate is in a later term", Some(EventCause::LaterTerm)),
-            ("a leader was heard", Some(EventCause::LaterTerm)),
-            ("the leader hands over", Some(EventCause::Transfer)),
-            ("no leader was heard", None),
+        for (reason, text, cause) in [
+            (RoleReason::DiskHangs, "its disk hangs", Some(EventCause::DiskHangs)),
+            (RoleReason::Removed, "it is no longer a member", Some(EventCause::Removed)),
+            (
+                RoleReason::QuorumLost,
+                "a majority was not heard for an election timeout",
+                Some(EventCause::QuorumLost),
+            ),
+            (RoleReason::LaterTermOfVoter, "a voter is in a later term", Some(EventCause::LaterTerm)),
+            (RoleReason::LaterTermOfFollower, "a follower is in a later term", Some(EventCause::LaterTerm)),
+            (RoleReason::LaterTermOfCandidate, "a candidate is in a later term", Some(EventCause::LaterTerm)),
+            (RoleReason::LeaderIsAlive, "a leader was heard", Some(EventCause::LaterTerm)),
+            (RoleReason::Transfer, "the leader hands over", Some(EventCause::Transfer)),
+            (RoleReason::NoLeaderHeard, "no leader was heard", None),
         ] {
+            assert_eq!(reason.text(), text);
             assert_eq!(EventCause::of_role_change(reason), cause, "{reason}");
         }
     }

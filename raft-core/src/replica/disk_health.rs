@@ -29,7 +29,7 @@ use super::storage::Storage;
 use super::{Replica, Time};
 use crate::disk::{DiskFault, DiskHealth};
 use crate::message::Message;
-use crate::notice::{Notice, Role, role_reason};
+use crate::notice::{Notice, Role, RoleReason};
 use crate::types::{LogIndex, NodeId};
 
 /// The minimum time before a leader with a full disk tries again to free space and to transfer leadership.
@@ -89,9 +89,7 @@ impl Replica {
         match consensus.role() {
             Role::Leader if is_alone => {}
             Role::Leader if self.now < deadline => consensus.begin_transfer_past(last_unsynced, deadline),
-            Role::Leader | Role::Candidate | Role::PreCandidate => {
-                consensus.step_down(role_reason::DISK_HANGS)
-            }
+            Role::Leader | Role::Candidate | Role::PreCandidate => consensus.step_down(RoleReason::DiskHangs),
             Role::Follower | Role::Learner => {}
         }
     }

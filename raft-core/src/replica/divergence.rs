@@ -38,7 +38,7 @@ use super::Replica;
 use super::hash_chain::UNKNOWN_HASH;
 use crate::extension::{HealingMessage, PartDifferences};
 use crate::message::Message;
-use crate::notice::{Divergence, Notice};
+use crate::notice::{Divergence, Notice, RoleReason};
 use crate::types::{Applied, LogIndex, NodeId, StateHash, Term, Time};
 
 /// What a leader knows of its followers' states.
@@ -96,7 +96,7 @@ impl Replica {
         }
         if theirs.index > self.consensus.log.last_index() {
             // Only a rollback explains this, for example of a virtual machine together with its memory.
-            return self.consensus.step_down("a follower has committed entries that it lacks");
+            return self.consensus.step_down(RoleReason::LacksCommittedEntries);
         }
         let compares_parts = self.heals_objects();
         if compares_parts && (theirs.index == LogIndex::ZERO || self.consensus.has_wrong_hash) {
