@@ -5,17 +5,15 @@
 //! leader, or never elect one. Safety never depends on the timeouts, so each server adapts its own, without
 //! agreement.
 
-use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, VecDeque};
-use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Configuration, Consensus, DiskReport, Member, RoleState, Timing};
+use super::{Configuration, Consensus, Member, RoleState, Timing};
 use crate::extension::Extension;
-use crate::types::{ClusterId, Incarnation, Level, NodeId, Term, Time};
+use crate::types::{Level, NodeId, Term, Time};
 
 /// A link's round-trip time is the shortest of this many measurements, so that one pause does not count.
 const ROUND_TRIP_SAMPLES: usize = 5;
@@ -41,53 +39,6 @@ const IGNORED_STALLS: usize = 2;
 /// The minimum election timeout is at least this many times the longest remaining stall, up to the limit.
 const STALLS_PER_TIMEOUT: u32 = 5;
 const MAX_TIMEOUT_FOR_STALLS: Duration = Duration::from_secs(1);
-
-/// A finding about the network or the disk, for [`Replica::observe`](crate::replica::Replica::observe).
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
-pub enum Observation {
-    /// A peer has responded to a ping.
-    RoundTrip {
-        /// The peer.
-        peer: NodeId,
-        /// The time from the ping to the response.
-        time: Duration,
-    },
-    /// A part of a large message has arrived. Heartbeats and their responses queue behind such a message, so
-    /// report this about twice per heartbeat interval until the message is complete.
-    Receiving {
-        /// The sender.
-        peer: NodeId,
-    },
-    /// The file of a snapshot seems corrupt or missing. The replica verifies it, and replaces it if so.
-    CorruptSnapshot {
-        /// The log index of the snapshot.
-        index: crate::types::LogIndex,
-    },
-    /// The log cannot grow until `Event::DiskHasSpace`. Nothing is lost: writes continue in segments that
-    /// were prepared before, and the rest waits.
-    DiskFault {
-        /// The cause.
-        fault: crate::disk::DiskFault,
-        /// A message for the operator.
-        reason: String,
-    },
-    /// A peer has responded to a handshake. `Event::Connected` follows.
-    #[doc(hidden)]
-    Handshake { peer: NodeId, address: String, report: Box<DiskReport> },
-    /// An attempt to connect has failed. It is enough to report the first failure at each address.
-    #[doc(hidden)]
-    DialFailed { peer: NodeId, address: String },
-    /// A peer's cluster was recovered from another one. Its `Handshake` follows.
-    #[doc(hidden)]
-    Recovered { peer: NodeId, disk: Incarnation, from: ClusterId },
-    /// The caller of a command has given up. The request ends as at its deadline, and is not sent again.
-    /// `Replica::writes_to_resume` tells which commands to check.
-    CallerGone {
-        /// The number in the command's token.
-        token: u64,
-    },
-}
 
 /// Recent round trips, syncs and stalls.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -219,28 +170,16 @@ impl Consensus {
         self.latency.floor.get_or_insert(self.timing);
     }
 
-    pub(crate) fn observe(&mut self, observation: Observation) {
-        match observation {
-            Observation::RoundTrip { peer, time } if self.connected.contains(&peer) => {
-                self.latency.add_round_trip(peer, time);
-                self.adapt_timing();
-            }
-            Observation::RoundTrip { .. }
-            | Observation::CorruptSnapshot { .. }
-            | Observation::CallerGone { .. }
-            | Observation::DiskFault { .. } => {}
-            Observation::Receiving { peer } => self.count_as_contact(&peer),
-            Observation::Handshake { peer, address, report } => {
-                self.handle_disk_report(&peer, address, &report)
-            }
-            Observation::DialFailed { peer, address } => self.handshakes.failed(peer, address),
-            Observation::Recovered { peer, disk, from } => self.handshakes.note_recovered(peer, disk, from),
+    pub(crate) fn note_round_trip(&mut self, peer: NodeId, time: Duration) {
+        if self.connected.contains(&peer) {
+            self.latency.add_round_trip(peer, time);
+            self.adapt_timing();
         }
     }
 
     /// Postpones the election or the quorum check. That confirms no read and acknowledges no entry, so it
     /// does not matter what the incomplete message turns out to be.
-    fn count_as_contact(&mut self, peer: &NodeId) {
+    pub(crate) fn count_as_contact(&mut self, peer: &NodeId) {
         match &mut self.role {
             RoleState::Follower(following) if following.leader.as_ref() == Some(peer) => {
                 // The leader needs a response too, or its quorum check fails.

@@ -103,12 +103,20 @@ impl Consensus {
         }
     }
 
-    pub(super) fn handle_disk_report(&mut self, peer: &NodeId, address: String, report: &DiskReport) {
+    pub(crate) fn handle_disk_report(&mut self, peer: &NodeId, address: String, report: &DiskReport) {
         self.handshakes.responded.insert(peer.clone(), Some((address, report.incarnation)));
         if !report.disks.is_empty() {
             self.handle_disk_records((peer, report.incarnation), report.level, &report.disks);
             self.note_cluster_in_handshake(peer);
         }
+    }
+
+    pub(crate) fn note_failed_dial(&mut self, peer: NodeId, address: String) {
+        self.handshakes.failed(peer, address);
+    }
+
+    pub(crate) fn note_recovered(&mut self, peer: NodeId, disk: Incarnation, from: ClusterId) {
+        self.handshakes.note_recovered(peer, disk, from);
     }
 
     /// A voter at whose address a cluster runs that was recovered from this one, if this server has had no

@@ -196,10 +196,7 @@ impl Replica {
     /// Reports that the disk has no space.
     pub(super) fn fill_disk(&mut self) {
         let reason = "no space".into();
-        self.observe(
-            self.now,
-            crate::consensus::Observation::DiskFault { fault: DiskFault::NoSpace, reason },
-        );
+        self.observe(self.now, crate::replica::Observation::DiskFault { fault: DiskFault::NoSpace, reason });
     }
 }
 
@@ -212,11 +209,11 @@ mod tests {
 
     use super::super::event::Action;
     use super::*;
-    use crate::consensus::{Configuration, Observation, Timing};
+    use crate::consensus::{Configuration, Timing};
     use crate::entry::{Command, Payload};
     use crate::kv::Store;
     use crate::log::{Identity, LogOptions, create};
-    use crate::replica::{Event, Options, RecoveredState, Refused, Reply, SnapshotEvery, Token};
+    use crate::replica::{Event, Observation, Options, RecoveredState, Refused, Reply, SnapshotEvery, Token};
     use crate::types::Incarnation;
 
     /// The only server of a cluster, which leads it.

@@ -1,19 +1,22 @@
 //! The events that a replica takes and the actions that it returns. They are plain data, so that tests can
 //! compare them.
 
+use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
+use core::time::Duration;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::disk::{BackgroundOp, BackgroundOutcome, BackgroundSeq, DiskBatch, WriteSeq};
+use crate::consensus::DiskReport;
+use crate::disk::{BackgroundOp, BackgroundOutcome, BackgroundSeq, DiskBatch, DiskFault, WriteSeq};
 use crate::entry::Command;
 use crate::message::{AppendEntries, AppendResult, LevelTooLow, Message, RequestVote, VoteReply};
 use crate::notice::Notice;
 use crate::outcome::Outcome;
 use crate::task::{Task, TaskRefused, TaskResult};
-use crate::types::{Incarnation, Level, NodeId, Term, Time};
+use crate::types::{ClusterId, Incarnation, Level, LogIndex, NodeId, Term, Time};
 
 /// Identifies a request from outside until it is answered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -126,6 +129,68 @@ pub enum Event {
         peer: NodeId,
         /// The name of each object, and the highest version that the peer supports.
         objects: Vec<(String, u32)>,
+    },
+}
+
+/// A finding about the network or the disk, for [`Replica::observe`](crate::replica::Replica::observe).
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Observation {
+    /// A peer has responded to a ping.
+    RoundTrip {
+        /// The peer.
+        peer: NodeId,
+        /// The time from the ping to the response.
+        time: Duration,
+    },
+    /// A part of a large message has arrived. Heartbeats and their responses queue behind such a message, so
+    /// report this about twice per heartbeat interval until the message is complete.
+    Receiving {
+        /// The sender.
+        peer: NodeId,
+    },
+    /// The file of a snapshot seems corrupt or missing. The replica verifies it, and replaces it if so.
+    CorruptSnapshot {
+        /// The log index of the snapshot.
+        index: LogIndex,
+    },
+    /// The log cannot grow until `Event::DiskHasSpace`. Nothing is lost: writes continue in segments that
+    /// were prepared before, and the rest waits.
+    DiskFault {
+        /// The cause.
+        fault: DiskFault,
+        /// A message for the operator.
+        reason: String,
+    },
+    /// A peer has responded to a handshake. `Event::Connected` follows.
+    Handshake {
+        /// The peer.
+        peer: NodeId,
+        /// The address at which it responded.
+        address: String,
+        /// What it knows about disks.
+        report: Box<DiskReport>,
+    },
+    /// An attempt to connect has failed. It is enough to report the first failure at each address.
+    DialFailed {
+        /// The peer.
+        peer: NodeId,
+        /// The address that was dialed.
+        address: String,
+    },
+    /// A peer's cluster was recovered from another one. Its `Handshake` follows.
+    Recovered {
+        /// The peer.
+        peer: NodeId,
+        /// The incarnation of its data directory.
+        disk: Incarnation,
+        /// The cluster from which it was recovered.
+        from: ClusterId,
+    },
+    /// The caller of a command has given up. The request ends as at its deadline, and is not sent again.
+    /// `Replica::writes_to_resume` tells which commands to check.
+    CallerGone {
+        /// The number in the command's token.
+        token: u64,
     },
 }
 

@@ -4,13 +4,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use raft_core::consensus::{Configuration, Observation, Timing};
+use raft_core::consensus::{Configuration, Timing};
 use raft_core::disk::DiskFault;
 use raft_core::log::{Identity, Record, create};
 use raft_core::message::Message;
 use raft_core::parts::{Address, CompositeMachine, Object};
 use raft_core::replica::{
-    Action, CallReply, Event, Notice, Options, RecoveredState, Replica, Reply, Role, SnapshotEvery, Token,
+    Action, CallReply, Event, Notice, Observation, Options, RecoveredState, Replica, Reply, Role,
+    SnapshotEvery, Token,
 };
 use raft_core::types::{ClusterId, Incarnation, Level, NodeId, Time};
 

@@ -13,9 +13,9 @@
 //! | `members`, `members n1` | prints the configuration: of `n1 n2 +n3 -n4`, n3 is a learner, n4 leaves |
 //! | `roles`, `roles n1` | prints the roles that an operator sees, in the same way |
 
-use raft_core::consensus::{Change, Configuration, MemberRole, Observation, Removed};
+use raft_core::consensus::{Change, Configuration, MemberRole, Removed};
 use raft_core::log::{NewCluster, rebuild};
-use raft_core::replica::{Event, Replica, Task};
+use raft_core::replica::{Event, Observation, Replica, Task};
 use raft_core::types::{ClusterId, NodeId};
 
 use super::arguments::{Arguments, duration, number};

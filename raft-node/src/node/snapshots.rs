@@ -5,9 +5,8 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use raft_common::system::threads::unblocked;
-use raft_core::consensus::Observation;
 use raft_core::disk::SnapshotFile;
-use raft_core::replica::{SnapshotProgress, TaskRefused};
+use raft_core::replica::{Observation, SnapshotProgress, TaskRefused};
 use raft_core::types::LogIndex;
 use raft_fork::File;
 use raft_platform::fs::FileExt as _;

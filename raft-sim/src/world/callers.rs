@@ -6,10 +6,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use raft_core::consensus::{Consensus, Observation};
+use raft_core::consensus::Consensus;
 use raft_core::entry::Payload;
 use raft_core::message::Message;
-use raft_core::replica::{Action, Replica, Role, Token};
+use raft_core::replica::{Action, Observation, Replica, Role, Token};
 use raft_core::types::{LogIndex, Term, Time};
 
 use super::World;

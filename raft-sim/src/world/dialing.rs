@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use raft_core::consensus::{NameInUse, Observation, PeerProcess, PeerRoute};
+use raft_core::consensus::{NameInUse, PeerProcess, PeerRoute};
 use raft_core::message::Message;
-use raft_core::replica::Event;
+use raft_core::replica::{Event, Observation};
 use raft_core::types::{LogIndex, NodeId, Term, Time};
 
 use super::World;

@@ -3,11 +3,10 @@
 //! reach the same state to the last byte.
 
 use bytes::Bytes;
-use raft_core::consensus::Observation;
 use raft_core::disk::SnapshotFile;
 use raft_core::kv::{self, ListingResult, QueryAnswer, Store};
 use raft_core::recording::{Header, Observer, Recorder, ReplayError, ReplayStep, replay_observed};
-use raft_core::replica::{Action, CheckpointBase, Event, Replica, Reply, ResumeError};
+use raft_core::replica::{Action, CheckpointBase, Event, Observation, Replica, Reply, ResumeError};
 use raft_core::state_machine::StateMachine;
 use raft_core::types::{EntryId, NodeId, Time};
 

@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use raft_core::consensus::{Configuration, Observation};
+use raft_core::consensus::Configuration;
 use raft_core::disk::BackgroundOp;
 use raft_core::entry::Entry;
-use raft_core::replica::{Event, Replica, Token};
+use raft_core::replica::{Event, Observation, Replica, Token};
 use raft_core::types::{Incarnation, Level, LogIndex, NodeId, Time};
 
 use super::callers::Callers;

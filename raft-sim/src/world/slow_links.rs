@@ -5,8 +5,7 @@
 
 use std::time::Duration;
 
-use raft_core::consensus::Observation;
-use raft_core::replica::Event;
+use raft_core::replica::{Event, Observation};
 use raft_core::types::Time;
 
 use super::World;

@@ -1,7 +1,6 @@
 //! Passes the disk's completions to the replica.
 
-use raft_core::consensus::Observation;
-use raft_core::replica::Event;
+use raft_core::replica::{Event, Observation};
 use raft_core::types::Time;
 
 use super::Driver;
