@@ -14,6 +14,8 @@
 //! - `previous crc` is the header crc of the preceding frame. So frames left over from a discarded tail do
 //!   not continue the log.
 
+use core::fmt::NumBuffer;
+
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -60,15 +62,11 @@ impl SegmentNumber {
     #[must_use]
     pub fn file_name(self) -> FileName {
         // Every write names its file, and `format!` would take longer than the checksum of a short entry.
-        fn replace_zeros(name: &mut FileName, number: u64) {
-            name.pop();
-            if number >= 10 {
-                replace_zeros(name, number / 10);
-            }
-            name.push(char::from(b'0' + (number % 10) as u8));
-        }
+        let mut buffer = NumBuffer::new();
+        let digits = self.0.format_into(&mut buffer);
         let mut name = FileName::from("log-00000000000000000000");
-        replace_zeros(&mut name, self.0);
+        name.truncate(name.len() - digits.len());
+        name.push_str(digits);
         name
     }
 
