@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures_util::future::select;
 use raft_common::failure::{Failure, FailureCode};
 use raft_common::lock::check_name;
-use raft_core::kv::leases_named_by;
+use raft_core::kv::Contention;
 use tokio::sync::{SemaphorePermit, oneshot};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -277,22 +277,12 @@ pub(super) async fn contenders(
     Ok((queue, found.revision))
 }
 
-/// Whether a key is in the queue: it has the lease that its name gives. Python's `_is_contender` and the
-/// dashboard's `contender_lease` must agree.
+/// Whether a key is in the queue.
 async fn is_contender(store: &Store, prefix: &str, row: &KeyValue) -> Result<bool, Failure> {
-    let named = leases_named_by(row.key_str().strip_prefix(prefix).unwrap_or_default());
-    if row.lease.is_some_and(|lease| named.contains(&Some(lease.0))) {
-        return Ok(true);
-    }
-    // Overwriting a key detaches it. Its owner may not notice, and relies on the lock while the lease exists.
-    if row.version > 1 {
-        for lease in named {
-            if let Some(lease) = lease
-                && lease.cast_signed() > 0
-                && has_lease(store, LeaseId(lease)).await?
-            {
-                return Ok(true);
-            }
+    let Contention::IfLeaseExists(leases) = Contention::of(row, prefix) else { return Ok(true) };
+    for lease in leases {
+        if has_lease(store, lease).await? {
+            return Ok(true);
         }
     }
     Ok(false)

@@ -5,16 +5,17 @@
 //! of the keys that follow this convention. The index is derived from the keys, and is in no snapshot.
 
 use alloc::collections::BTreeSet;
+use alloc::vec::Vec;
 
 use bytes::Bytes;
 
+use super::keys::KeyValue;
 use super::lease::LeaseId;
 use super::store::Store;
 
 /// The leases that the last part of a contender's key can name. Our clients write the lease in decimal, and
 /// etcd's in signed hexadecimal.
-#[must_use]
-pub fn leases_named_by(id: &str) -> [Option<u64>; 2] {
+fn leases_named_by(id: &str) -> [Option<u64>; 2] {
     [id.parse().ok(), i64::from_str_radix(id, 16).ok().map(i64::cast_unsigned)]
 }
 
@@ -23,6 +24,33 @@ pub fn leases_named_by(id: &str) -> [Option<u64>; 2] {
 pub fn lock_name(key: &[u8], lease: LeaseId) -> Option<&str> {
     let (name, id) = str::from_utf8(key).ok()?.rsplit_once('/')?;
     leases_named_by(id).contains(&Some(lease.0)).then_some(name)
+}
+
+/// Whether a key is in the queue of a lock.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Contention {
+    /// It is, because it has the lease that its name gives.
+    Attached(LeaseId),
+    /// It is if one of these leases exists. Overwriting a key detaches it. Its owner may not notice, and
+    /// relies on the lock while the lease exists. The list is empty for any other key.
+    IfLeaseExists(Vec<LeaseId>),
+}
+
+impl Contention {
+    /// Classifies a key for the lock whose keys begin with `prefix`. Python's `_is_contender` must agree.
+    #[must_use]
+    pub fn of(row: &KeyValue, prefix: &str) -> Contention {
+        let id = row.key.strip_prefix(prefix.as_bytes()).unwrap_or_default();
+        let named = leases_named_by(str::from_utf8(id).unwrap_or_default());
+        if let Some(lease) = row.lease
+            && named.contains(&Some(lease.0))
+        {
+            return Contention::Attached(lease);
+        }
+        let was_overwritten = row.version > 1;
+        let former = named.into_iter().flatten().filter(|lease| was_overwritten && lease.cast_signed() > 0);
+        Contention::IfLeaseExists(former.map(LeaseId).collect())
+    }
 }
 
 /// The lock's name, the key and the lease of each contender. Names and keys share the memory of the stored

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use raft_common::lock::holder::Holder;
-use raft_core::kv::{KeyValue, Keys, LeaseId, Listing, ListingContent, leases_named_by};
+use raft_core::kv::{Contention, KeyValue, Keys, LeaseId, Listing, ListingContent};
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -175,13 +175,12 @@ async fn read_lock(
         let (page, _) = node.read_range(listing, None, options).await?;
         rest = page.items.last().filter(|_| page.more).map(|last| keys.split_after(&last.key, false).1);
         for item in page.items {
-            let id = str::from_utf8(&item.key[prefix.len()..]).unwrap_or_default();
-            let Some(lease) = contender_lease(node, id, &item, options).await? else { continue };
+            let Some(lease) = contender_lease(node, &prefix, &item, options).await? else { continue };
             let holder = item.value.as_ref().and_then(Holder::parse);
             let contender = Contender {
                 permits: holder.as_ref().and_then(|holder| holder.permits).unwrap_or(1).max(1),
                 process: holder.map(|holder| holder.name),
-                lease: lease.to_string(),
+                lease: lease.0.to_string(),
                 fencing_token: item.created.to_string(),
             };
             queue.insert((item.created, item.key), contender);
@@ -212,20 +211,19 @@ async fn read_lock(
     Ok(Some(lock))
 }
 
-/// Returns the lease with which a key that ends in `id` contends. As for clients, a key that was overwritten
-/// without its lease remains a contender while the lease exists.
+/// Returns the lease with which a key contends for the lock whose keys begin with `prefix`.
 async fn contender_lease(
     node: &AuthorizedNode,
-    id: &str,
+    prefix: &str,
     item: &KeyValue,
     options: ReadOptions,
-) -> Result<Option<u64>, RequestError> {
-    let named = leases_named_by(id);
-    if let Some(LeaseId(lease)) = item.lease.filter(|lease| named.contains(&Some(lease.0))) {
-        return Ok(Some(lease));
-    }
-    for lease in named.into_iter().flatten().filter(|lease| item.version > 1 && lease.cast_signed() > 0) {
-        if read_lease(node, LeaseId(lease), options).await?.is_some() {
+) -> Result<Option<LeaseId>, RequestError> {
+    let leases = match Contention::of(item, prefix) {
+        Contention::Attached(lease) => return Ok(Some(lease)),
+        Contention::IfLeaseExists(leases) => leases,
+    };
+    for lease in leases {
+        if read_lease(node, lease, options).await?.is_some() {
             return Ok(Some(lease));
         }
     }
