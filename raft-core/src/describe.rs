@@ -10,9 +10,7 @@ use crate::disk::BackgroundOp;
 use crate::message::{AppendResult, ForwardOutcome, HelloRejection, Message};
 use crate::replica::{Action, Call, Event, Notice, Reply};
 use crate::types::EntryId;
-#[doc(hidden)]
-pub use entry::object_payload;
-pub use entry::{command, data, entry, is_control_character, object_command};
+pub use entry::{command, data, entry, is_control_character, object_command, object_payload};
 
 /// Describes a message.
 #[must_use]

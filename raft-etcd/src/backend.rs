@@ -8,7 +8,6 @@ use crate::error::Error;
 use crate::header::MemberIdentity;
 
 /// etcd's default for [`Backend::max_txn_ops`].
-#[doc(hidden)]
 pub const DEFAULT_MAX_TXN_OPS: usize = 128;
 
 /// One member of a cluster, used in the name of one caller. It checks the caller's rights and the sizes.
@@ -31,7 +30,6 @@ pub trait Backend: Sync {
     }
 
     /// Returns the maximum memory for the keys that a transaction returns, apart from its largest range.
-    #[doc(hidden)]
     fn max_txn_range_bytes(&self) -> usize {
         usize::MAX
     }

@@ -15,7 +15,6 @@ mod demo;
 mod etcd;
 mod failure;
 #[cfg(feature = "fuzzing")]
-#[doc(hidden)]
 pub mod fuzzing;
 mod import;
 mod invocation;

@@ -55,7 +55,6 @@ impl Consensus {
     }
 
     /// Whether this server's data directory has yet to be admitted for the first time.
-    #[doc(hidden)]
     #[must_use]
     pub fn has_new_directory(&self) -> bool {
         !self.admission.is_admitted()
@@ -98,7 +97,6 @@ impl Consensus {
 
     /// All addresses at which a peer may be, in the order in which to try them. A member may have moved since
     /// the log or the peer list was written, and without a leader the log does not change.
-    #[doc(hidden)]
     #[must_use]
     pub fn addresses_of(&self, id: &NodeId) -> Vec<String> {
         let introduced = self.admission.introduced().get(id).map(|hello| hello.address.as_str());
@@ -119,7 +117,6 @@ impl Consensus {
     }
 
     /// Whether a member of this server's history has presented a later configuration than this server has.
-    #[doc(hidden)]
     #[must_use]
     pub fn has_outdated_configuration(&self) -> bool {
         self.admission.introduced().iter().any(|(id, hello)| {
@@ -130,7 +127,6 @@ impl Consensus {
     }
 
     /// Where a peer may be, and by what to recognize its process.
-    #[doc(hidden)]
     #[must_use]
     pub fn route_to(&self, id: &NodeId) -> PeerRoute {
         let addresses = self.addresses_of(id);
@@ -150,7 +146,6 @@ impl Consensus {
 
     /// The peers to connect to: the other members, the listed peers of a sole voter, and unlisted members of
     /// a newer configuration.
-    #[doc(hidden)]
     #[must_use]
     pub fn routes(&self) -> BTreeMap<NodeId, PeerRoute> {
         let members = self.configuration().members().map(|(id, _)| id).chain(self.possible_voters());

@@ -8,7 +8,6 @@ use crate::types::{Applied, LogIndex, NodeId, Term};
 
 impl Consensus {
     /// The lowest commit index that a leader has sent to this process. It covers all missed entries.
-    #[doc(hidden)]
     #[must_use]
     pub fn first_leader_commit(&self) -> Option<LogIndex> {
         self.first_leader_commit

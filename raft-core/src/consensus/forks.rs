@@ -119,7 +119,6 @@ impl Consensus {
     }
 
     /// Whether a peer's last lineage names another cluster than this server's.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_of_other_cluster(&self, peer: &NodeId) -> bool {
         let theirs = self.lineages.peers.get(peer).map(|(theirs, _)| theirs);

@@ -90,7 +90,6 @@ impl Consensus {
     }
 
     /// The report for a caller that supports this level.
-    #[doc(hidden)]
     #[must_use]
     pub fn disk_report(&self, understood: Level) -> DiskReport {
         let understood = understood.min(self.supported_level());
@@ -121,7 +120,6 @@ impl Consensus {
 
     /// A voter at whose address a cluster runs that was recovered from this one, if this server has had no
     /// leader since its start.
-    #[doc(hidden)]
     #[must_use]
     pub fn recovered_voter(&self) -> Option<&NodeId> {
         let mut recovered = self.handshakes.recovered.iter();
@@ -142,7 +140,6 @@ impl Consensus {
     }
 
     /// Whether a voter that this server has not tried to reach yet may know that its disk was rolled back.
-    #[doc(hidden)]
     #[must_use]
     pub fn awaits_handshakes(&self) -> bool {
         let Handshakes { are_reported, has_had_leader, responded, failed, .. } = &self.handshakes;

@@ -129,7 +129,6 @@ impl PeerRoute {
 
 impl Consensus {
     /// The address of a running process that this server refuses, because it has a member's superseded disk.
-    #[doc(hidden)]
     #[must_use]
     pub fn superseded_process(&self, id: &NodeId) -> Option<&str> {
         let (address, heard) = self.admission.superseded.get(id)?;

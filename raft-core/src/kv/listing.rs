@@ -51,7 +51,6 @@ impl Store {
     }
 
     /// The selected keys in order, each with the length of its value. Unlike a query, this copies nothing.
-    #[doc(hidden)]
     pub fn key_sizes(&self, keys: &Keys) -> impl Iterator<Item = (&[u8], usize)> {
         self.select(keys).map(|stored| (stored.key(), stored.value_len()))
     }

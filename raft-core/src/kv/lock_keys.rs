@@ -84,7 +84,6 @@ impl LockKeys {
 impl Store {
     /// The lock's name and the key of each contender, for the locks whose names begin with a prefix. They are
     /// ordered by name.
-    #[doc(hidden)]
     pub fn lock_keys<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = (&'a str, &'a Bytes)> {
         let first = (Bytes::copy_from_slice(prefix.as_bytes()), Bytes::new(), LeaseId(0));
         self.leases.lock_keys.0.range(first..).map_while(move |(name, key, _)| {
@@ -93,7 +92,6 @@ impl Store {
     }
 
     /// The keys of a lease, in order. Unlike a query, this copies none of them.
-    #[doc(hidden)]
     pub fn lease_keys(&self, lease: LeaseId) -> impl Iterator<Item = &Bytes> {
         self.leases.keys_of(lease)
     }

@@ -131,7 +131,6 @@ impl PartlyLoaded {
     }
 
     /// The last entry whose command may have been left on the disk.
-    #[doc(hidden)]
     #[must_use]
     pub fn unloaded(&self) -> LogIndex {
         self.unloaded

@@ -112,7 +112,6 @@ impl Address {
     }
 
     /// Encodes the command that removes a shared object. The response is empty, unless it [`is_unknown`].
-    #[doc(hidden)]
     #[must_use]
     pub fn removal(&self) -> Bytes {
         [&[OBJECTS, REMOVE], self.name.as_bytes()].concat().into()

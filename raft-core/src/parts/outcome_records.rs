@@ -52,7 +52,6 @@ const FIRST_RETRY: Duration = Duration::from_secs(2);
 const MAX_RETRY: Duration = Duration::from_secs(60);
 
 /// Returns the command in a request to an object, unless the log records its outcome.
-#[doc(hidden)]
 #[must_use]
 pub fn unrecorded_command(request: &[u8]) -> Option<&[u8]> {
     request.strip_prefix(&[DIRECT, 0, 0, 0, 0, 0])

@@ -49,13 +49,11 @@ pub(super) struct DelayedResponse {
 
 impl Replica {
     /// Replaces the limits on a leader's unsynced bytes, so that a simulation reaches them.
-    #[doc(hidden)]
     pub fn limit_unsynced_bytes(&mut self, delay_above: usize, reject_above: usize) {
         self.writes.unsynced_limits = UnsyncedLimits { delay_above, reject_above };
     }
 
     /// The commands of this server's own clients whose responses are delayed.
-    #[doc(hidden)]
     pub fn delayed_responses(&self) -> impl Iterator<Item = Token> {
         self.writes.delayed.iter().filter_map(|response| match response.origin {
             CommandOrigin::Client(token) => Some(token),

@@ -11,7 +11,6 @@ use crate::types::LogIndex;
 impl Replica {
     /// Discards the batch that an object is preparing at level 6. A leader also appends the rejection of the
     /// command at `index`, with this response. Returns false if the caller has to retry later.
-    #[doc(hidden)]
     pub fn time_out_command(&mut self, object: &str, index: LogIndex, response: &[u8]) -> bool {
         let leads = self.consensus.leads().then(|| self.consensus.term());
         if leads.is_some() && self.timers_begin().is_none() {

@@ -52,7 +52,6 @@ impl Replica {
 
     /// From which index on the other servers have overruled results that this one may have sent to callers as
     /// the leader, and when they did.
-    #[doc(hidden)]
     #[must_use]
     pub fn overruled_results(&self) -> Option<(LogIndex, Time)> {
         self.snapshots.healing.overruled

@@ -108,7 +108,6 @@ impl Replica {
     }
 
     /// The log index of the last migration of an object that this process has dispatched, or 0.
-    #[doc(hidden)]
     #[must_use]
     pub fn last_migration(&self, object: &str) -> LogIndex {
         let queue = self.machine.object_queues.iter().find(|queue| queue.address.name() == object);

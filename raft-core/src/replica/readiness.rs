@@ -8,7 +8,6 @@ use crate::parts::ObjectQueue;
 use crate::types::{Level, LogIndex};
 
 /// The progress of an object to the highest version that this server supports.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum MigrationState {
@@ -25,7 +24,6 @@ pub enum MigrationState {
 }
 
 /// The migration of an object on one server.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Migration {
     /// Its progress.
@@ -38,7 +36,6 @@ pub struct Migration {
 
 impl Replica {
     /// Whether the cluster runs at the highest level that this server and its connected members understand.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_level_raised(&self) -> bool {
         self.consensus.level() >= self.consensus.common_level()
@@ -46,7 +43,6 @@ impl Replica {
 
     /// Whether this server has its final role in a committed configuration, and would remember that and the
     /// log up to `index` after a crash.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_configuration_durable(&self, index: LogIndex) -> bool {
         let consensus = &self.consensus;
@@ -58,7 +54,6 @@ impl Replica {
     }
 
     /// The migration of each of [`Replica::objects`].
-    #[doc(hidden)]
     pub fn migrations(&self) -> impl Iterator<Item = Migration> {
         self.machine.object_queues.iter().filter(|queue| !queue.is_removed).map(|queue| Migration {
             state: self.migration_state(queue),

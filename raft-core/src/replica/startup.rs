@@ -15,7 +15,6 @@ use crate::types::{LogIndex, NodeId};
 impl Replica {
     /// Declares that the caller connects to the peers in `Consensus::routes`, and reports the results to
     /// [`Replica::observe`]. `listed` is the peer list. Call this before the first [`Replica::step`].
-    #[doc(hidden)]
     pub fn use_routes(&mut self, listed: BTreeMap<NodeId, String>) {
         self.consensus.list_peers(listed, self.identity.incarnation);
         self.consensus.expect_handshakes();
@@ -29,7 +28,6 @@ impl Replica {
 
     /// Whether an object has applied every command that was acknowledged up to this index. One whose outcome
     /// the leader has yet to decide was not.
-    #[doc(hidden)]
     #[must_use]
     pub fn has_object_replayed(&self, name: &str, index: LogIndex) -> bool {
         let mut queues = self.machine.object_queues.iter();

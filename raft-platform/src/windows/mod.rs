@@ -6,7 +6,6 @@ pub(crate) mod fs;
 pub(crate) mod net;
 pub mod permissions;
 pub mod process;
-#[doc(hidden)]
 pub mod process_tree;
 pub mod signals;
 pub mod watchdog;

@@ -23,7 +23,6 @@ pub fn parent_id() -> Option<u32> {
 }
 
 /// Returns the name of this host.
-#[doc(hidden)]
 #[must_use]
 pub fn host_name() -> Option<String> {
     std::env::var("COMPUTERNAME").ok()

@@ -45,7 +45,6 @@ impl SignalReceiver {
 
 /// Detects nothing: a child has its own process group, so the console does not send it Ctrl-C.
 #[derive(Debug)]
-#[doc(hidden)]
 pub struct CtrlCDetector(());
 
 impl CtrlCDetector {

@@ -14,7 +14,6 @@ use crate::types::NodeId;
 
 impl Consensus {
     /// The listed peers that keep this server from leading: they are unreachable, or have conflicting data.
-    #[doc(hidden)]
     pub fn awaited_peers(&self) -> impl Iterator<Item = &NodeId> {
         let listed = self.other_initial_members().chain(self.possible_voters());
         listed.filter(|id| self.awaits_connection_to(id) || self.has_conflicting_data(id))
@@ -44,7 +43,6 @@ impl Consensus {
     }
 
     /// Whether a connected peer has data that this server's log cannot account for.
-    #[doc(hidden)]
     #[must_use]
     pub fn has_conflicting_data(&self, peer: &NodeId) -> bool {
         if !self.connected.contains(peer) {
@@ -55,7 +53,6 @@ impl Consensus {
     }
 
     /// Whether this server is standalone and the only voter, and therefore promotes no learner.
-    #[doc(hidden)]
     #[must_use]
     pub fn holds_promotions(&self) -> bool {
         self.admission.is_standalone && self.configuration().has_majority(|id| *id == self.id)

@@ -13,7 +13,6 @@ use crate::extension::ComparisonMessage;
 use crate::types::{Level, LogIndex, NodeId, Term, Time};
 
 /// The progress of a repair. The caller owns it, and drops it to cancel the repair.
-#[doc(hidden)]
 #[derive(Debug, Default)]
 pub struct ObjectRepair {
     /// The members that were told to take the leader's state.
@@ -43,7 +42,6 @@ impl Replica {
     ///
     /// # Errors
     /// Why the repair has ended, and what to do.
-    #[doc(hidden)]
     pub fn poll_repair(&mut self, repair: &mut ObjectRepair) -> Result<bool, String> {
         if repair.term.is_none() {
             repair.term = Some(self.consensus.term());

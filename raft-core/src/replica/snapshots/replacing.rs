@@ -76,7 +76,6 @@ impl Replica {
     }
 
     /// Begins a snapshot on this server alone, unless it is busy with another. Returns whether it did.
-    #[doc(hidden)]
     pub fn begin_local_snapshot(&mut self) -> bool {
         let is_idle = self.may_replace() && self.consensus.next_snapshot.is_none() && self.failed.is_none();
         if !is_idle || self.machine.has_halted() {

@@ -301,7 +301,6 @@ impl Replica {
     /// Declares that an object's files may include all entries up to the stored commit index, so that no
     /// snapshot can be taken before it. With the length of the latest snapshot, the next one is not due
     /// earlier than without the restart. Call this before the first [`Replica::step`].
-    #[doc(hidden)]
     pub fn expect_resumed_objects(&mut self, snapshot_bytes: u64) {
         let marks = &mut self.snapshots.marks;
         marks.min_index = self.consensus.commit_index;
