@@ -70,13 +70,16 @@ impl<T> WatcherIndex<T> {
     pub(super) fn remove(&mut self, keys: &Keys, is_it: impl Fn(&T) -> bool) {
         match KeySelector::of(keys) {
             KeySelector::Key(key) => {
-                if self.keys.get_mut(&key).is_some_and(|watchers| is_empty_without(watchers, is_it)) {
+                let Some(watchers) = self.keys.get_mut(&key) else { return };
+                remove_first(watchers, is_it);
+                if watchers.is_empty() {
                     self.keys.remove(&key);
                 }
             }
             KeySelector::Prefix(prefix, _) => {
-                let is_it = |(_, watcher): &(Option<Keys>, T)| is_it(watcher);
-                if self.prefixes.get_mut(&prefix).is_some_and(|watchers| is_empty_without(watchers, is_it)) {
+                let Some(watchers) = self.prefixes.get_mut(&prefix) else { return };
+                remove_first(watchers, |(_, watcher)| is_it(watcher));
+                if watchers.is_empty() {
                     self.prefixes.remove(&prefix);
                 }
             }
@@ -122,12 +125,11 @@ fn common_length(one: &[u8], other: &[u8]) -> usize {
     std::iter::zip(one, other).take_while(|(a, b)| a == b).count()
 }
 
-/// Removes a watcher from a list. Returns whether none is left.
-fn is_empty_without<T>(watchers: &mut Vec<T>, is_it: impl Fn(&T) -> bool) -> bool {
+/// Removes the first watcher that `is_it` recognizes. The order of the others may change.
+fn remove_first<T>(watchers: &mut Vec<T>, is_it: impl Fn(&T) -> bool) {
     if let Some(position) = watchers.iter().position(is_it) {
         watchers.swap_remove(position);
     }
-    watchers.is_empty()
 }
 
 #[cfg(test)]
