@@ -1,7 +1,6 @@
 //! Encodes values at the end of a buffer, and decodes them.
 
 use alloc::vec::Vec;
-use core::convert::Infallible;
 
 use postcard::ser_flavors::Flavor;
 use serde::{Deserialize, Serialize};
@@ -36,11 +35,11 @@ struct BufferAppender(Vec<u8>);
 
 impl Flavor for BufferAppender {
     type Output = Vec<u8>;
-    type PushError = Infallible;
-    type FinalizeError = Infallible;
+    type PushError = !;
+    type FinalizeError = !;
 
     #[inline]
-    fn try_extend(&mut self, data: &[u8]) -> Result<(), Infallible> {
+    fn try_extend(&mut self, data: &[u8]) -> Result<(), !> {
         // Most numbers take one byte, for which a call of `memcpy` is too dear.
         match data {
             [byte] => self.0.push(*byte),
@@ -50,12 +49,12 @@ impl Flavor for BufferAppender {
     }
 
     #[inline]
-    fn try_push(&mut self, data: u8) -> Result<(), Infallible> {
+    fn try_push(&mut self, data: u8) -> Result<(), !> {
         self.0.push(data);
         Ok(())
     }
 
-    fn finalize(self) -> Result<Vec<u8>, Infallible> {
+    fn finalize(self) -> Result<Vec<u8>, !> {
         Ok(self.0)
     }
 }

@@ -33,7 +33,7 @@ const MIN_STALL: Duration = Duration::from_millis(30);
 /// Only the longest stall in each such interval is recorded, because one stall delays many messages.
 const STALL_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a stall counts.
-const STALL_WINDOW: Duration = Duration::from_secs(60);
+const STALL_WINDOW: Duration = Duration::from_mins(1);
 /// This many of the longest stalls are ignored: a single pause or partition does not indicate a busy host.
 const IGNORED_STALLS: usize = 2;
 /// The minimum election timeout is at least this many times the longest remaining stall, up to the limit.

@@ -347,6 +347,8 @@ impl Consensus {
 
 #[cfg(test)]
 mod tests {
+    use core::assert_matches;
+
     use super::super::admission::tests::{named, start};
     use super::super::{Member, Start};
     use super::*;
@@ -399,7 +401,7 @@ mod tests {
         server.peer_connected(&named("n1"));
         server.peer_understands(&named("n1"), level);
         assert_eq!(server.level(), Level::FIRST);
-        assert!(matches!(server.outbox.back(), Some((_, Message::Disks { level: Level::LATEST, .. }))));
+        assert_matches!(server.outbox.back(), Some((_, Message::Disks { level: Level::LATEST, .. })));
     }
 
     /// Otherwise a delayed message of an earlier process could suspend the server once it votes again.

@@ -48,7 +48,7 @@ enum TimingViolation {
 }
 
 const MIN_HEARTBEAT: Duration = Duration::from_millis(1);
-const MAX_TIMEOUT: Duration = Duration::from_secs(60);
+const MAX_TIMEOUT: Duration = Duration::from_mins(1);
 
 impl Timing {
     /// Checks that elections can succeed: at least two heartbeats fit into the shortest election timeout, and

@@ -4,6 +4,7 @@ use alloc::boxed::Box;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
+use core::assert_matches;
 
 use super::ring_buffer::MAX_HISTORY_RECORDS;
 use super::*;
@@ -224,7 +225,7 @@ fn peers_record_a_crash_and_both_sides_record_a_lost_disk() {
     cluster.run(500);
     assert!(kinds(&cluster.report(other, mark).events).contains("NewDisk"));
     let own = cluster.report(old, 0).events;
-    assert!(matches!(own[0].event, HistoryEvent::Started { empty: true, .. }));
+    assert_matches!(own[0].event, HistoryEvent::Started { empty: true, .. });
     assert!(kinds(&own).contains("Wiped"), "{own:?}");
 }
 

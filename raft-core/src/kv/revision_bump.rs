@@ -101,6 +101,8 @@ impl Store {
 
 #[cfg(test)]
 mod tests {
+    use core::assert_matches;
+
     use super::*;
     use crate::kv::{Command, Key, Request, Value, raise_revision};
     use crate::state_machine::{Committed, StateMachine};
@@ -116,7 +118,7 @@ mod tests {
     fn write(store: &mut Store, index: u64) -> u64 {
         let set = Command::Set { key: Key::new("k").unwrap(), value: Value::Bytes(Bytes::new()) };
         let result = apply(store, index, &set.encode());
-        assert!(matches!(Answer::decode(&result), Answer::Written(_)));
+        assert_matches!(Answer::decode(&result), Answer::Written(_));
         assert_eq!(Answer::revision(&result, LogIndex(index)), store.revision());
         store.revision().0
     }

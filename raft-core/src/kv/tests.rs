@@ -5,6 +5,7 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec;
 use alloc::vec::Vec;
+use core::assert_matches;
 use core::time::Duration;
 
 use bytes::Bytes;
@@ -418,7 +419,7 @@ fn old_revisions_are_reported_as_compacted() {
     }
     let after = |after| Query::Changes { keys: Keys::all(), after: LogIndex(after), previous: false };
     let QueryAnswer::Compacted { oldest } = ask(&store, &after(1)) else { panic!("it keeps all") };
-    assert!(matches!(ask(&store, &after(oldest.0)), QueryAnswer::Changes(page) if page.more));
+    assert_matches!(ask(&store, &after(oldest.0)), QueryAnswer::Changes(page) if page.more);
     let old = Query::Range { listing: listing(Keys::all()), revision: Some(LogIndex(1)) };
     assert_eq!(ask(&store, &old), QueryAnswer::Listed(ListingResult::Compacted { oldest }));
     let future = Query::Range { listing: listing(Keys::all()), revision: Some(LogIndex(101)) };

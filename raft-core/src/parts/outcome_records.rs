@@ -49,7 +49,7 @@ pub(super) const MAX_FRAGMENT_BYTES: usize = 1 << 20;
 
 /// The backoff between attempts of a failing upgrade.
 const FIRST_RETRY: Duration = Duration::from_secs(2);
-const MAX_RETRY: Duration = Duration::from_secs(60);
+const MAX_RETRY: Duration = Duration::from_mins(1);
 
 /// Returns the command in a request to an object, unless the log records its outcome.
 #[must_use]

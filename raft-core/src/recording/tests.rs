@@ -2,6 +2,7 @@ use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
+use core::assert_matches;
 use core::time::Duration;
 
 use bytes::Bytes;
@@ -210,9 +211,9 @@ fn every_file_can_be_the_first() {
         assert_eq!(again(&whole, None).unwrap(), from_disk);
     }
     let late = again(&alone.files[2], None).unwrap_err();
-    assert!(matches!(late, ReplayError::Resume(_)), "{late}");
+    assert_matches!(late, ReplayError::Resume(_));
     let skipped = again(&[&alone.files[0][..], &alone.files[2]].concat(), None).unwrap_err();
-    assert!(matches!(skipped, ReplayError::Differs { .. }), "{skipped}");
+    assert_matches!(skipped, ReplayError::Differs { .. });
     let begin = frame::read(&alone.files[2], 0);
     let frame::ParsedFrame::Frame { kind: frame::FrameKind::Begin, next, .. } = begin else {
         panic!("{begin:?}")
@@ -223,7 +224,7 @@ fn every_file_can_be_the_first() {
     let mut other = alone.entries();
     other[5].payload = Payload::Noop;
     let other = again(&alone.files[4], Some(other)).unwrap_err();
-    assert!(matches!(other, ReplayError::Resume(_)), "{other}");
+    assert_matches!(other, ReplayError::Resume(_));
 }
 
 #[test]
@@ -289,7 +290,7 @@ fn a_lease_ends_in_the_name_of_a_member_after_a_snapshot_too() {
     let last = alone.entries().pop().unwrap().payload;
     let Payload::Command(command) = last else { panic!("the lease has not ended: {last:?}") };
     let ended = kv::Command::decode(&without_caller(&command.data));
-    assert!(matches!(ended, Some(kv::Command::Expire { .. })), "{ended:?}");
+    assert_matches!(ended, Some(kv::Command::Expire { .. }));
     assert_eq!(Caller::split(&command.data).map(|(caller, _)| caller), Some(Caller::Member));
     whole.extend(alone.files.last().unwrap());
     assert_eq!(again(&whole, None).unwrap().applied_hash, alone.replica.applied_hash());
@@ -345,7 +346,7 @@ fn an_interrupted_iteration_is_recorded() {
     let mut message = |_: Time, step: ReplayStep<'_>| last.push(step.to_string());
     let result = replay(&alone.files[0], None, "1.2.3", &mut || Box::new(Store::new()), &mut message);
     // In this test the replica did not really panic.
-    assert!(matches!(result, Err(ReplayError::Differs { turn: 7, .. })), "{result:?}");
+    assert_matches!(result, Err(ReplayError::Differs { turn: 7, .. }));
     let end = last[last.len() - 2..].concat();
     assert!(end.starts_with("the replica crashed in the events that followrequest 4: set k 9"), "{end}");
 }
@@ -393,7 +394,7 @@ fn a_diverging_replay_is_detected() {
     alone.recorder.step(now, &Event::Called { token, from: NodeId::new("x").unwrap(), call: vote() });
     alone.turn();
     let differs = again(&alone.files[0], None).unwrap_err();
-    assert!(matches!(&differs, ReplayError::Differs { turn: 14, .. }), "{differs}");
+    assert_matches!(&differs, ReplayError::Differs { turn: 14, .. });
     // Record a replica that did as many actions but reached another position.
     let mut alone = RecordedServer::new();
     let mut other = RecordedServer::new();

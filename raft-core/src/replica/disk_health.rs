@@ -204,6 +204,7 @@ impl Replica {
 mod tests {
     use alloc::boxed::Box;
     use alloc::vec::Vec;
+    use core::assert_matches;
 
     use bytes::Bytes;
 
@@ -281,7 +282,7 @@ mod tests {
         assert_eq!(settle(&mut replica), [Reply::Refused(Refused::DiskFull)]);
         replica.step(replica.now, Event::DiskHasSpace);
         replica.step(replica.now, Event::Propose { token: Token(2), deadline, command });
-        assert!(matches!(settle(&mut replica)[..], [Reply::Done(_)]));
+        assert_matches!(settle(&mut replica)[..], [Reply::Done(_)]);
     }
 
     #[test]
@@ -360,6 +361,6 @@ mod tests {
             _ => None,
         });
         replica.step(replica.now, Event::Persisted(given.expect("the command is written")));
-        assert!(matches!(settle(&mut replica)[..], [Reply::Done(_)]));
+        assert_matches!(settle(&mut replica)[..], [Reply::Done(_)]);
     }
 }

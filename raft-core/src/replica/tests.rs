@@ -4,6 +4,7 @@ use alloc::collections::BTreeMap;
 use alloc::vec;
 use alloc::vec::Vec;
 use bytes::Bytes;
+use core::assert_matches;
 use core::time::Duration;
 
 use super::*;
@@ -538,7 +539,7 @@ fn applied_entries_do_not_count_towards_the_bound() {
         assert!(replica.writes.appended_bytes > 0);
         let actions = happens(&mut replica, at(301), Event::Tick);
         for token in 1..=count {
-            assert!(matches!(reported(&actions, token), Some(Reply::Done(_))));
+            assert_matches!(reported(&actions, token), Some(Reply::Done(_)));
         }
         assert_eq!((replica.writes.appended_bytes, replica.writes.appended.len()), (0, 0));
     }

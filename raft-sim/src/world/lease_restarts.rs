@@ -29,7 +29,7 @@ const SEEDS_ONE_IN: u64 = 16;
 /// One in this many runs has a lease whose TTL exceeds the longest grace period.
 const LONG_LEASE_ONE_IN: u64 = 16;
 
-const MAX_GRACE_PERIOD: Duration = Duration::from_secs(60);
+const MAX_GRACE_PERIOD: Duration = Duration::from_mins(1);
 const MIN_TICK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The longest time that a command takes from one server's log into the state of another.

@@ -22,7 +22,7 @@ const SEEDS_ONE_IN: u64 = 16;
 /// Shorter than the heartbeat interval, so that the leader sends only entries.
 const WRITE_INTERVAL: Duration = Duration::from_millis(40);
 
-const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(60);
+const BOOTSTRAP_TIMEOUT: Duration = Duration::from_mins(1);
 
 const TTL: Duration = Duration::from_secs(2);
 

@@ -1,6 +1,7 @@
 use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec;
+use core::assert_matches;
 
 use proptest::prelude::*;
 
@@ -329,7 +330,7 @@ fn a_token_cannot_touch_a_lease_for_keys_that_it_does_not_have() {
     for (index, id) in [(3, lease), (4, free)] {
         answer(&mut guard, index, jobs, &Command::Grant { lease: Some(id), ttl_ms: 1000 });
     }
-    assert!(matches!(answer(&mut guard, 5, jobs, &attach("jobs/lock", lease)), Answer::Transacted(_)));
+    assert_matches!(answer(&mut guard, 5, jobs, &attach("jobs/lock", lease)), Answer::Transacted(_));
     answer(&mut guard, 5, Caller::Member, &Command::Grant { lease: Some(of_all), ttl_ms: 1000 });
     for command in [Command::Keep { lease: of_all }, attach("app/x", of_all)] {
         assert_eq!(answer(&mut guard, 5, app, &command), refused(of_all), "{command:?}");
@@ -359,14 +360,11 @@ fn a_token_cannot_touch_a_lease_for_keys_that_it_does_not_have() {
     assert_eq!(answer(&mut guard, 13, jobs, &Command::Revoke { lease }), Answer::Ended { keys: 1 });
     // Somebody with more rights gives the lease to a key of each.
     for (index, key) in [(14, "jobs/x"), (15, "app/x")] {
-        assert!(matches!(
-            answer(&mut guard, index, Caller::Member, &attach(key, free)),
-            Answer::Transacted(_)
-        ));
+        assert_matches!(answer(&mut guard, index, Caller::Member, &attach(key, free)), Answer::Transacted(_));
     }
     for (index, caller) in [(16, jobs), (18, app)] {
         let kept = answer(&mut guard, index, caller, &Command::Keep { lease: free });
-        assert!(matches!(kept, Answer::Leased { .. }), "{kept:?}");
+        assert_matches!(kept, Answer::Leased { .. });
         assert_eq!(answer(&mut guard, index + 1, caller, &Command::Revoke { lease: free }), refused(free));
     }
 }
@@ -393,7 +391,7 @@ fn below_its_level_the_rule_for_leases_does_not_hold() {
     let (mut guard, jobs, app) = teams(Level::TRANSACTIONS);
     let lease = LeaseId(7);
     answer(&mut guard, 3, jobs, &Command::Grant { lease: Some(lease), ttl_ms: 1000 });
-    assert!(matches!(answer(&mut guard, 4, app, &Command::Keep { lease }), Answer::Leased { .. }));
+    assert_matches!(answer(&mut guard, 4, app, &Command::Keep { lease }), Answer::Leased { .. });
 }
 
 #[test]

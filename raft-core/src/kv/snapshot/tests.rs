@@ -3,6 +3,7 @@
 use alloc::format;
 use alloc::string::ToString;
 use alloc::vec;
+use core::assert_matches;
 
 use proptest::prelude::*;
 
@@ -212,7 +213,7 @@ fn a_slow_piece_is_produced_over_several_calls() {
     store.freeze();
     (0..2 * MAX_SCANNED_KEYS as u64).for_each(|n| run(&mut store, 3 + n, &set(&format!("m{n}"), vec![])));
     let lengths: Vec<usize> = core::iter::from_fn(|| store.next_piece()).map(|piece| piece.len()).collect();
-    assert!(matches!(lengths[..], [_, 0, 0, 14]), "{lengths:?}");
+    assert_matches!(lengths[..], [_, 0, 0, 14], "{lengths:?}");
 }
 
 #[derive(Clone, Debug)]

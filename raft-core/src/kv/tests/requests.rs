@@ -1,5 +1,7 @@
 //! Tests of requests, and of the history in snapshots.
 
+use core::assert_matches;
+
 use super::*;
 
 fn store() -> Store {
@@ -126,7 +128,7 @@ fn a_compaction_leaves_its_own_revision() {
     assert_eq!(send(&mut store, 8, &compact(4)), (6, Reply::Done));
     assert_ne!(store.digest(), digest);
     assert_eq!(content(&store, Some(4)), [("a".into(), "4".into())]);
-    assert!(matches!(changes(&store, 3), QueryAnswer::Changes(page) if page.changes.len() == 2));
+    assert_matches!(changes(&store, 3), QueryAnswer::Changes(page) if page.changes.len() == 2);
     assert_eq!(changes(&store, 2), QueryAnswer::Compacted { oldest: LogIndex(3) });
     let earlier = Query::Range { listing: listing(Keys::all()), revision: Some(LogIndex(3)) };
     assert_eq!(ask(&store, &earlier), QueryAnswer::Listed(ListingResult::Compacted { oldest: LogIndex(4) }));

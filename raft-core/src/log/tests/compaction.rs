@@ -4,6 +4,7 @@ use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec;
 use alloc::vec::Vec;
+use core::assert_matches;
 
 use super::disk::TornDisk;
 use super::{Model, entry, identity, node, recover_any, recover_found};
@@ -245,7 +246,7 @@ fn entries_in_a_snapshot_are_not_overwritten() {
     let mut log = Log::new();
     log.append(&[snapshot(15, 3)]);
     log.append(&[entry(15, 5, "a")]);
-    assert!(matches!(log.refusal(), RecoveryError::EntryGap { found: LogIndex(15), .. }));
+    assert_matches!(log.refusal(), RecoveryError::EntryGap { found: LogIndex(15), .. });
 }
 
 /// The snapshot covers every entry, but the first remaining frame must still be readable.

@@ -5,6 +5,7 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec;
 use alloc::vec::Vec;
+use core::assert_matches;
 
 use super::disk::TornDisk;
 use super::{Model, entry, identity, node, recover_any};
@@ -139,7 +140,7 @@ fn every_missing_or_shortened_file_is_noticed() {
         if Some(&name) == spare {
             assert_eq!(outcome, Outcome::Whole);
         } else {
-            assert!(matches!(outcome, Outcome::Refused(_)), "{name}: {outcome:?}");
+            assert_matches!(outcome, Outcome::Refused(_), "{name}: {outcome:?}");
         }
         for length in 0..bytes.len() {
             let mut disk = written.disk.clone();

@@ -4,6 +4,7 @@ use alloc::format;
 use alloc::string::ToString;
 use alloc::vec;
 use alloc::vec::Vec;
+use core::assert_matches;
 
 use super::disk::TornDisk;
 use super::{Model, OPTIONS, entry, identity, node, read, recover_any, recover_found};
@@ -38,7 +39,7 @@ fn commit(disk: &mut TornDisk, writer: &mut Writer, records: &[Record]) -> Vec<D
 
 #[test]
 fn an_empty_directory_has_no_log() {
-    assert!(matches!(recover_any(&TornDisk::default()), Ok(Recovery::Empty)));
+    assert_matches!(recover_any(&TornDisk::default()), Ok(Recovery::Empty));
 }
 
 #[test]
@@ -62,7 +63,7 @@ fn a_lost_identity_is_not_recreated() {
 fn an_identity_without_a_log_has_lost_it() {
     let (mut disk, _) = created();
     disk.remove("log-00000000000000000001");
-    assert!(matches!(refusal(&disk), RecoveryError::SegmentMissing { file } if file.ends_with('1')));
+    assert_matches!(refusal(&disk), RecoveryError::SegmentMissing { file } if file.ends_with('1'));
 }
 
 #[test]
@@ -114,7 +115,7 @@ fn a_gap_in_the_entries_is_refused() {
     for (first, second) in [(1, 3), (2, 3), (0, 1)] {
         let (mut disk, mut writer) = created();
         commit(&mut disk, &mut writer, &[entry(first, 1, "a"), entry(second, 1, "b")]);
-        assert!(matches!(refusal(&disk), RecoveryError::EntryGap { offset: 64, .. }), "{first} {second}");
+        assert_matches!(refusal(&disk), RecoveryError::EntryGap { offset: 64, .. }, "{first} {second}");
     }
 }
 
@@ -179,7 +180,7 @@ fn a_segment_is_prepared_again_only_where_it_is_too_short() {
     for size in 1700..2100 {
         let (_, mut writer) = created();
         let (_, ops) = writer.append(&[entry(1, 1, vec![0; 1200])]);
-        assert!(matches!(ops[1], DiskOp::Prepare { size: 2048, .. }), "{ops:?}");
+        assert_matches!(ops[1], DiskOp::Prepare { size: 2048, .. }, "{ops:?}");
         let (_, ops) = writer.append(&[entry(2, 1, vec![0; size])]);
         let again = matches!(&ops[0], DiskOp::Prepare { file, .. } if file.ends_with("2"));
         let write = ops.iter().find_map(|op| match op {
@@ -242,7 +243,7 @@ fn a_large_batch_gets_a_segment_that_fits() {
     }
     let small = LogOptions { segment_size: 1 };
     let found = read(&disk, &node("node_1"), small).expect("readable");
-    assert!(matches!(found, Recovery::Found(found) if found.entries == model.entries));
+    assert_matches!(found, Recovery::Found(found) if found.entries == model.entries);
 }
 
 /// A client stores the log itself as a value, and a crash tears the frame that holds it. Recovery must not

@@ -14,6 +14,7 @@ use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec;
 use alloc::vec::Vec;
+use core::assert_matches;
 use core::time::Duration;
 
 use bytes::Bytes;
@@ -193,7 +194,7 @@ fn an_older_snapshot_replaces_nothing() {
     assert_eq!(follower.written(), 0);
     assert_eq!(follower.replica.last_applied(), LogIndex(6));
     let result = follower.takes(&node("n1"));
-    assert!(matches!(&result[..], [Message::AppendReply(_)]), "{result:?}");
+    assert_matches!(&result[..], [Message::AppendReply(_)], "{result:?}");
 }
 
 /// Entries after the snapshot's last one are kept (paper §7).
@@ -448,12 +449,9 @@ fn a_replica_is_resumed_after_a_snapshot() {
     let begins = LogIndex(42);
     assert_eq!(later, Some(ResumeError::TooOld { made, begins }));
     let other = resumed(&snapshot_file(39, 10).1).err();
-    assert!(
-        matches!(other, Some(ResumeError::OtherState { .. } | ResumeError::LogMissing { .. })),
-        "{other:?}"
-    );
+    assert_matches!(other, Some(ResumeError::OtherState { .. } | ResumeError::LogMissing { .. }));
     let corrupt = resumed(&snapshot.1[..snapshot.1.len() - 1]).err();
-    assert!(matches!(corrupt, Some(ResumeError::Snapshot { .. })), "{corrupt:?}");
+    assert_matches!(corrupt, Some(ResumeError::Snapshot { .. }));
 }
 
 /// The follower asks its leader for another mark once there is space.

@@ -1,5 +1,7 @@
 //! Which messages a server accepts, depending on the sender and the term.
 
+use core::assert_matches;
+
 use super::*;
 use crate::message::{InstallReply, InstallSnapshot, SnapshotReceipt};
 
@@ -102,5 +104,5 @@ fn a_stale_read_waits_for_nothing() {
     let consistency = Consistency::Stale;
     let asked = Event::Query { token, deadline: at(100), consistency, query };
     let found = reported(&happens(&mut replica, at(1), asked), 1);
-    assert!(matches!(found, Some(Reply::Found(_))), "{found:?}");
+    assert_matches!(found, Some(Reply::Found(_)));
 }

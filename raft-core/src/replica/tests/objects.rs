@@ -9,6 +9,7 @@ mod slow_restores;
 
 use alloc::format;
 use alloc::string::ToString;
+use core::assert_matches;
 
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -233,7 +234,7 @@ fn an_object_that_the_log_does_not_name_changes_no_byte() {
 fn a_cluster_with_a_default_object_has_no_store_below_its_level() {
     let mut server = Server::leading_at(Level::TRANSACTIONS, quick(&["bank"]));
     let refused = server.propose(set("k"));
-    assert!(matches!(server.reply(refused), Some(Reply::Refused(Refused::LevelTooLow(_)))));
+    assert_matches!(server.reply(refused), Some(Reply::Refused(Refused::LevelTooLow(_))));
     assert!(!server.replica.has_store());
 }
 

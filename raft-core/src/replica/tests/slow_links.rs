@@ -1,5 +1,7 @@
 //! Late responses, large messages and stalls.
 
+use core::assert_matches;
+
 use super::*;
 
 fn millis(millis: u64) -> Duration {
@@ -52,8 +54,8 @@ fn a_late_read_index_serves_only_the_reads_that_arrived_before_its_request() {
     let unknown = happens(&mut replica, at(225), read_index(RequestId(third.0 + 1)));
     assert_eq!((reported(&unknown, 1), reported(&unknown, 2)), (None, None));
     let actions = happens(&mut replica, at(230), read_index(first));
-    assert!(matches!((reported(&actions, 1), reported(&actions, 2)), (Some(Reply::Found(_)), None)));
-    assert!(matches!(reported(&happens(&mut replica, at(240), read_index(third)), 2), Some(Reply::Found(_))));
+    assert_matches!((reported(&actions, 1), reported(&actions, 2)), (Some(Reply::Found(_)), None));
+    assert_matches!(reported(&happens(&mut replica, at(240), read_index(third)), 2), Some(Reply::Found(_)));
 }
 
 /// A leader that gets only commands of this size from `n2`, for longer than an election timeout.

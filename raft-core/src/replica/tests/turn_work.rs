@@ -1,6 +1,7 @@
 //! A turn does a bounded amount of work on commands and reads.
 
 use alloc::format;
+use core::assert_matches;
 
 use bytes::Bytes;
 
@@ -68,7 +69,7 @@ fn a_long_delete_takes_several_iterations_and_no_read_sees_a_part_of_it() {
     replica.step(at(301), list(2, Consistency::Stale, ListingContent::Count));
     replica.step(at(301), list(3, Consistency::Linearizable, ListingContent::Count));
     let actions = run_turns(&mut replica);
-    assert!(matches!(reported(&actions, 1), Some(Reply::Done(_))));
+    assert_matches!(reported(&actions, 1), Some(Reply::Done(_)));
     for token in [2, 3] {
         let Some(Reply::Found(result)) = reported(&actions, token) else { panic!("no answer to {token}") };
         let QueryAnswer::Listed(ListingResult::Page { page, .. }) = QueryAnswer::decode(&result) else {

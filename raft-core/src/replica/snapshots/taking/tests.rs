@@ -6,6 +6,7 @@ use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec;
 use alloc::vec::Vec;
+use core::assert_matches;
 use core::time::Duration;
 
 use bytes::Bytes;
@@ -316,8 +317,8 @@ fn a_snapshot_that_cannot_be_written_is_abandoned() {
             server.write(1);
         }
         let index = server.replica.consensus().log().last_index();
-        assert!(matches!(server.notices.last(), Some(Notice::SnapshotNotTaken { reason, .. })
-            if reason == "as the test wants"));
+        assert_matches!(server.notices.last(), Some(Notice::SnapshotNotTaken { reason, .. })
+            if reason == "as the test wants");
         assert_eq!((server.snapshot_files(), server.first_index()), (vec![], 1), "operation {failing}");
         assert_eq!(server.replica.failed(), None);
         assert!(server.replica.snapshots().missed > LogIndex::ZERO);
@@ -501,8 +502,8 @@ fn a_snapshot_whose_request_expired_is_not_taken() {
     server.is_held_up = false;
     server.happens(Event::Tick);
     let last = server.replies.last();
-    assert!(matches!(last, Some(Reply::Administered(TaskResult::SnapshotTaken { index, .. }))
-        if *index == mark));
+    assert_matches!(last, Some(Reply::Administered(TaskResult::SnapshotTaken { index, .. }))
+        if *index == mark);
     assert_eq!(server.taken(), [mark.0]);
 }
 
@@ -532,7 +533,7 @@ fn a_snapshot_request_completes_once_the_log_records_it() {
     }
     let [batch] = &batches[..] else { panic!("{batches:?}") };
     server.happens(Event::Persisted(batch.seq));
-    assert!(matches!(server.replies[..], [Reply::Administered(_)]), "{:?}", server.replies);
+    assert_matches!(server.replies[..], [Reply::Administered(_)], "{:?}", server.replies);
 }
 
 #[test]
@@ -543,7 +544,7 @@ fn a_snapshot_request_reports_a_write_error() {
     let reason = TaskRefused::SnapshotFailed { reason: "as the test wants".to_string() };
     assert_eq!(server.replies, [Reply::Declined(reason)]);
     server.request_snapshot();
-    assert!(matches!(server.replies[1], Reply::Administered(_)), "it may be asked for again");
+    assert_matches!(server.replies[1], Reply::Administered(_), "it may be asked for again");
 }
 
 #[test]

@@ -164,7 +164,7 @@ fn third_agrees(leader: &mut Server) {
 /// Adds entries to a leader's log and makes it take a snapshot.
 fn grow(leader: &mut Server) {
     let before = leader.replica.consensus().latest_snapshot();
-    let deadline = leader.now + Duration::from_secs(60);
+    let deadline = leader.now + Duration::from_mins(1);
     for _ in 0..3 {
         let key = leader.replica.consensus().log().last_index().0;
         let command = Command { session: None, data: set(key, 3_000) };

@@ -1,6 +1,7 @@
 //! What a deposed leader answers about its commands after a snapshot has replaced its log.
 
 use alloc::boxed::Box;
+use core::assert_matches;
 use core::time::Duration;
 
 use super::interrupted::lead_after_another;
@@ -23,7 +24,7 @@ fn commands_replaced_by_a_snapshot_have_an_unknown_outcome() {
     for with_others in [false, true] {
         let mut first = Server::fresh("n1");
         elect(&mut first);
-        let deadline = first.now + Duration::from_secs(60);
+        let deadline = first.now + Duration::from_mins(1);
         let plain = Command { session: None, data: set(300, 900) };
         first.happens(Event::Propose { token: Token(1), deadline, command: plain.clone() });
         if with_others {
@@ -47,7 +48,7 @@ fn commands_replaced_by_a_snapshot_have_an_unknown_outcome() {
         assert_eq!(results.next(), Some((Token(1), Reply::Refused(Refused::Unknown))));
         if with_others {
             let again = results.next();
-            assert!(matches!(again, Some((Token(2), Reply::Done(_)))), "{again:?}");
+            assert_matches!(again, Some((Token(2), Reply::Done(_))));
             let unknown = Message::ForwardReply { request: RequestId(7), outcome: ForwardOutcome::Unknown };
             assert_eq!(first.takes(&node("n3")), [unknown]);
         }

@@ -2,6 +2,7 @@
 
 use alloc::vec;
 use alloc::vec::Vec;
+use core::assert_matches;
 
 use bytes::Bytes;
 
@@ -125,7 +126,7 @@ fn the_outcome_of_an_earlier_transfer_does_not_affect_a_later_one() {
     let had = part(&follower).expect("a part");
     follower.completes_background_io = false;
     follower.receives("n1", chunk(2, &older, had.1));
-    assert!(matches!(follower.asked.last(), Some(BackgroundOp::Write { .. })));
+    assert_matches!(follower.asked.last(), Some(BackgroundOp::Write { .. }));
     follower.receives("n3", chunk(3, &newer, 0));
     follower.completes_background_io = true;
     let full = BackgroundError { kind: BackgroundErrorKind::NoRoom, reason: "no space left".into() };

@@ -2,6 +2,7 @@
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
+use core::assert_matches;
 use core::time::Duration;
 
 use super::servers::{LOG, Server, connect, elect, exchange, node, round, set, snapshot_file};
@@ -47,7 +48,7 @@ fn leader_that_reads(snapshot: &(EntryId, Vec<u8>)) -> Server {
     elect(&mut leader);
     leader.completes_background_io = false;
     begins(&mut leader, "n2", snapshot.0);
-    assert!(matches!(leader.asked.last(), Some(BackgroundOp::Read { offset: 0, .. })));
+    assert_matches!(leader.asked.last(), Some(BackgroundOp::Read { offset: 0, .. }));
     leader
 }
 

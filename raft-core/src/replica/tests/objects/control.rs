@@ -1,5 +1,7 @@
 //! Removing an object, and rejecting its commands.
 
+use core::assert_matches;
+
 use super::server::PauseSwitch;
 use super::*;
 
@@ -22,7 +24,7 @@ fn servers_agree_after_a_removal_however_far_the_object_was() {
         assert_eq!(server.answer(removal), Some(&b""[..]));
         assert!([pending, read, retry, later].iter().all(|token| is_unknown(server.answer(*token).unwrap())));
         assert!(writes.iter().all(|token| server.answer(*token).is_some()));
-        assert!(matches!(server.reply(snapshot), Some(Reply::Administered(_))));
+        assert_matches!(server.reply(snapshot), Some(Reply::Administered(_)));
         assert_eq!(server.state(), server.in_strict_order(quick(&["hits", "users"])).state());
     }
 }
@@ -54,7 +56,7 @@ fn only_a_shared_object_in_use_is_removed_and_only_at_level_6() {
     assert_eq!(tokens.map(|token| is_unknown(server.answer(token).unwrap())), [true, true, false, false]);
     let mut held = Server::leading_at(Level::UNIQUE_IDS, quick(&["hits"]));
     let token = held.propose(address("hits").removal());
-    assert!(matches!(held.reply(token), Some(Reply::Refused(Refused::LevelTooLow(_)))));
+    assert_matches!(held.reply(token), Some(Reply::Refused(Refused::LevelTooLow(_))));
 }
 
 fn with_records(pause: &PauseSwitch) -> CompositeMachine {

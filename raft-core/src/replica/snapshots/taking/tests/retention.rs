@@ -1,5 +1,7 @@
 //! What a restart finds of the history, of corrupt snapshots, and of leases during an outage.
 
+use core::assert_matches;
+
 use super::*;
 use crate::types::Level;
 
@@ -86,7 +88,7 @@ fn any_corrupt_snapshot_is_reported_and_replaced_after_a_start() {
         file[middle] ^= 4;
         let mut server = restart(server);
         let found = server.replica.take_snapshot_corruptions();
-        assert!(matches!(&found[..], [only] if only.contains(&name)), "{name}: {found:?}");
+        assert_matches!(&found[..], [only] if only.contains(&name), "{name}: {found:?}");
         wait(&mut server, 2);
         let mut server = restart(server);
         assert_eq!((server.replica.take_snapshot_corruptions(), server.content()), (vec![], content));
