@@ -70,10 +70,12 @@ class GeneratedState:
 
     def __init__(self, seed: int) -> None:
         self._chance = random.Random(seed)
-        self._values: list[Any] = []
+        self.values: list[Any] = []
+        """What the command has generated."""
         self._records: list[Any] = []
         self._keys: list[Any] = []
         self._kinds = [self._record_class(f"Record{number}") for number in range(3)]
+        self.types = (*self._kinds, Colour, Model, Tally)
         self.is_supported = True
         """False once the command has stored a value that no snapshot can contain."""
         self.kind = self._owner_class()
@@ -123,7 +125,7 @@ class GeneratedState:
         return type("Owner", (base,), members)
 
     def _value(self) -> Any:
-        return self._chance.choice(self._values if self._happens(0.7) else _SCALARS)
+        return self._chance.choice(self.values if self._happens(0.7) else _SCALARS)
 
     def _key(self) -> Any:
         return self._chance.choice(self._keys) if self._keys and self._happens(0.6) else self._chance.random()
@@ -175,15 +177,15 @@ class GeneratedState:
             record.add(self._key())
 
     def _fill(self, owner: Any) -> None:
-        self._values = [owner.first, owner.second["nested"]]
+        self.values = [owner.first, owner.second["nested"]]
         for _ in range(self._chance.randrange(1, 10)):
-            self._values.append(self._new_record() if self._happens(0.5) else self._new_container())
+            self.values.append(self._new_record() if self._happens(0.5) else self._new_container())
         for record in self._records:
             self._extend(record, owner)
-        for value in self._values[-3:]:
+        for value in self.values[-3:]:
             self._add_item(owner, value)
         if self._happens(0.5):
-            owner.first = self._values[-1]
+            owner.first = self.values[-1]
         if self._happens(0.5):
             owner.second["new"] = self._value()
         elif self._happens(0.2):

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 from raft_py._errors import ConfigError
-from raft_py._objects.folds import FOLD_LEVEL
+from raft_py._objects.graph_types import GRAPH_LEVEL
 from raft_py._objects.on_disk import OnDisk, create_host
 from raft_py._objects.replicated import (
     Binding,
@@ -40,6 +40,9 @@ class _StandaloneBinding(NodeBinding):
 
     def route(self) -> tuple[Binding, Any]:
         return self, self
+
+    async def reads_graphs(self, _mode: object, timeout: float | None) -> tuple[bool, float | None]:
+        return True, timeout
 
     async def commit(self, _mode: object, command: bytes, *_: object) -> bytes:
         return self.apply(command, is_upgrade=False)
@@ -92,7 +95,7 @@ def open_database(database: _Database, *, version: int | None = None) -> Iterato
     with tempfile.TemporaryDirectory(prefix="raft-database-") as root, contextlib.closing(host):
         folder = Path(root, "current")
         folder.mkdir()
-        host.level_raised(FOLD_LEVEL)
+        host.level_raised(GRAPH_LEVEL)
         host.open(folder)
         with bound(database, _StandaloneBinding(host)):
             migrate(database, version)
