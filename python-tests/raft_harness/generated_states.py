@@ -190,8 +190,7 @@ class GeneratedState:
             owner.second["new"] = self._value()
         elif self._happens(0.2):
             del owner.second
-        # With an unsupported part, such a helper would stay with the process.
-        if owner.tally and self.is_supported and self._happens(0.4):
+        if owner.tally and self._happens(0.4):
             owner.tally.value = self._value()
         if owner.ids and self._happens(0.3):
             next(owner.ids)

@@ -8,6 +8,7 @@ the first matching row applies:
     no graph could contain it at the first start either     stays with the process
     a callback, lock or queue, or a container of those      stays with the process
     another container, or a command has assigned it         the snapshot fails
+    the record of the first start, with other new data      the snapshot fails
     any other                                               stays with the process
 """
 
@@ -48,12 +49,15 @@ class ProcessValues:
         self._codec = codec
         self._objects = objects
         self._initial: dict[str, _Initial] = {}
+        self._originals: dict[str, Any] = {}
+        """The values of the first start themselves, or the copies to which a restore has reset them."""
         self.assigned: dict[str, Any] = {}
         """What commands or a restore have last assigned."""
 
     def take_as_initial(self, values: Mapping[str, Any]) -> None:
         """Lets these values stay with the process, unless they change later."""
         self._initial = {name: _Initial(self._view(it), self._graph(it)) for name, it in values.items()}
+        self._originals = {name: values[name] for name in self.initial_names()}
 
     def _view(self, value: Any) -> bytes | None:
         # A snapshot has it two levels deep, which counts towards the limit.
@@ -114,14 +118,35 @@ class ProcessValues:
     def _is_data(self, name: str, value: Any) -> bool:
         if self._initial.get(name, _ABSENT).graph is None or _serves_threads(value):
             return False
-        return type(value) in _CONTAINER_TYPES or self.assigned.get(name) is value
+        if type(value) in _CONTAINER_TYPES or self.assigned.get(name) is value:
+            return True
+        return self._originals.get(name) is value and self._has_new_data(name, value)
+
+    def _has_new_data(self, name: str, record: Any) -> bool:
+        """Whether a record has changed since the first start, other than by getting callbacks or locks."""
+        layout = layout_of(type(record))
+        first = layout.read(self._copy_of_initial(name))
+        current = layout.read(record)
+        if layout.base or layout.is_model or first.keys() - current.keys():
+            return True
+        for attribute in current.keys() - layout.caches:
+            graph = self._graph(current[attribute])
+            if graph is None and _serves_threads(current[attribute]):
+                continue
+            if attribute not in first or graph != self._graph(first[attribute]):
+                return True
+        return False
 
     def initial_names(self) -> set[str]:
-        """Returns the names for which `initial_value` has a value."""
+        """Returns the names that `reset` takes."""
         return {name for name, it in self._initial.items() if it.graph}
 
-    def initial_value(self, name: str) -> Any:
-        """Returns a new copy of the value at the first start."""
+    def reset(self, name: str) -> Any:
+        """Returns a new copy of the value at the first start, which replaces that value."""
+        self._originals[name] = self._copy_of_initial(name)
+        return self._originals[name]
+
+    def _copy_of_initial(self, name: str) -> Any:
         graph = self._codec.decode(self._initial[name].graph or b"", is_state=True)
         return decode_graph(graph, self._codec.classes, self._objects, is_snapshot=True)
 
