@@ -133,6 +133,14 @@ def test_an_invalid_stamp_fails_only_its_command(stamp: Any) -> None:
     assert b"no timestamp" in result
 
 
+@pytest.mark.parametrize(("level", "advice"), [(9, "all nodes run 0.4"), (10, 'add "stamp"')])
+def test_the_error_for_a_missing_stamp_names_it_from_cluster_version_10(level: int, advice: str) -> None:
+    host = MachineHost(Orders())
+    host.level_raised(level)
+    with pytest.raises(BadRequestError, match=advice):
+        host.protocol.decode_result(host.apply([(1, b'{"call":"issue"}')])[0])
+
+
 @pytest.mark.parametrize(
     ("kind", "read"),
     [

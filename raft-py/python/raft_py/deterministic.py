@@ -27,8 +27,19 @@ from uuid import UUID
 
 from raft_py._errors import BadRequestError
 from raft_py._objects.execution_context import CommandStamp, context
+from raft_py._objects.graph_types import GRAPH_LEVEL
 
 __all__ = ["now", "random", "uuid"]
+
+# Replicas compare these as results, so a text can change only with the cluster version.
+_NO_STAMP = (
+    'this command has no timestamp and seed: add "stamp": [MICROSECONDS, "SEED"] to the call, or give the '
+    "class to the Python client. Only @replicated methods can have them, not apply or run_version"
+)
+_NO_STAMP_BEFORE_VERSION_10 = (
+    "this command has no timestamp and seed. A Database has them once all nodes run 0.4 or later. "
+    "Another class has them in @replicated methods, if the caller is a node or was given the class"
+)
 
 
 def now() -> datetime:
@@ -50,9 +61,6 @@ def _stamp() -> CommandStamp:
     if context.mode != "apply":
         return CommandStamp.generate()
     if (stamp := context.command_stamp()) is None:
-        # This is a command's result, so the text must not change.
-        raise BadRequestError(
-            "this command has no timestamp and seed. A Database has them once all nodes run 0.4 or later. "
-            "Another class has them in @replicated methods, if the caller is a node or was given the class"
-        )
+        is_current = context.host is not None and context.host.level >= GRAPH_LEVEL
+        raise BadRequestError(_NO_STAMP if is_current else _NO_STAMP_BEFORE_VERSION_10)
     return stamp

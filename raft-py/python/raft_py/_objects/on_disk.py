@@ -86,10 +86,10 @@ class OnDiskHost(MachineHost):
     def level_raised(self, level: int) -> None:
         """Notes the cluster version. Unlike an object in memory, this one changes only at `_SAVED_LEVELS`."""
         self._level_in_log = level
-        self._set_level(max(level, self._level))
+        self._set_level(max(level, self.level))
 
     def _set_level(self, level: int) -> None:
-        self._level = level
+        self.level = level
         self.protocol.keep_folds(level >= FOLD_LEVEL)
 
     def can_resume(self, _folder: str | Path) -> bool:
@@ -120,7 +120,7 @@ class OnDiskHost(MachineHost):
 
     def _saved_mark(self, mark: str) -> str:
         saved = f"{mark} {self.index} {self.running}"
-        reached = [level for level in _SAVED_LEVELS if level <= self._level]
+        reached = [level for level in _SAVED_LEVELS if level <= self.level]
         return f"{saved} {reached[-1]}" if reached else saved
 
     def copy(self, folder: str | Path, _is_compared: bool = True) -> None:
