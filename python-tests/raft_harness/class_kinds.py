@@ -97,6 +97,14 @@ class Orders:
         self.orders.append(Order(number))
         self.orders[-1].paid = True
 
+    @replicated
+    def add(self, order: Order) -> bool:
+        self.orders.append(order)
+        return order.paid
+
+    def last(self) -> Order:
+        return self.orders[-1]
+
     def recorded(self) -> list[int]:
         return [order.number for order in self.orders]
 
