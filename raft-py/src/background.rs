@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use raft_common::call::Options;
 use raft_common::system::threads;
 use raft_fork::sync::Mutex;
 use raft_node::blocking::{Failure, FailureCode};
@@ -38,16 +37,6 @@ pub(crate) struct Running {
 }
 
 impl Running {
-    /// Returns the store with the options of a call.
-    pub(crate) fn store_with(&self, options: Options) -> Store {
-        let store =
-            options.timeout.map_or_else(|| self.store.clone(), |timeout| self.store.with_timeout(timeout));
-        match options.consistency {
-            Some(consistency) => store.with_consistency(consistency),
-            None => store,
-        }
-    }
-
     /// Adds a call to the batch.
     pub(crate) fn enqueue(&mut self, call: BoxFuture<'static, ()>) {
         self.batch.push(call);
