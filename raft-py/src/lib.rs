@@ -65,7 +65,7 @@ mod _native {
         connection::ClientSettings,
         copies::deep_copy,
         errors::failure_codes,
-        files::replace_file,
+        files::{replace_file, root_token},
         holder::{holder_json, names_holder, process_name},
         import_helpers,
         interpreter_access::{after_fork_in_child, after_fork_in_parent, before_fork, end},
@@ -75,7 +75,6 @@ mod _native {
         process::Process,
         settings::Settings,
         simulation::simulate,
-        text::decode_text,
         values::value_to_json,
         watch::{AsyncWatcher, Watcher},
     };

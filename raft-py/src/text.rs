@@ -1,6 +1,6 @@
-//! Extracts UTF-8 strings from Python arguments, and from the bytes of files.
+//! Extracts UTF-8 strings from Python arguments.
 
-use pyo3::exceptions::{PyUnicodeEncodeError, PyValueError};
+use pyo3::exceptions::PyUnicodeEncodeError;
 use pyo3::prelude::*;
 use raft_node::blocking::Failure;
 
@@ -22,12 +22,4 @@ impl FromPyObject<'_, '_> for Text {
             to_py_err(given.py(), Failure::bad_request(why))
         })
     }
-}
-
-/// Decodes a text file as a node does.
-#[pyfunction]
-pub(crate) fn decode_text(data: &[u8]) -> PyResult<String> {
-    let text =
-        raft_common::system::text::decode(data).map_err(|error| PyValueError::new_err(error.to_string()))?;
-    Ok(text.into_owned())
 }

@@ -33,7 +33,6 @@ __all__ = [
     "before_fork",
     "decode",
     "decode_batch",
-    "decode_text",
     "deep_copy",
     "encode",
     "encode_batch",
@@ -46,6 +45,7 @@ __all__ = [
     "names_holder",
     "process_name",
     "replace_file",
+    "root_token",
     "simulate",
     "value_to_json",
 ]
@@ -59,7 +59,7 @@ VERSION: str
 
 def failure_codes() -> list[str]: ...
 def replace_file(path: Path, temporary: Path, data: bytes) -> None: ...
-def decode_text(data: bytes) -> str: ...
+def root_token(path: Path) -> str: ...
 def process_name() -> str: ...
 def holder_json(permits: int) -> str: ...
 def names_holder(value: object) -> bool: ...

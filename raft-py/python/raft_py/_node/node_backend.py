@@ -9,7 +9,7 @@ from typing import Any, NamedTuple
 
 from raft_py import _native
 from raft_py._coroutines import Mode
-from raft_py._errors import ConfigError, RaftError
+from raft_py._errors import RaftError
 from raft_py._kv.backend import Backend
 from raft_py._node.client_backend import ClientBackend
 from raft_py._objects.machine_protocol import NO_DETAILS, ProtocolsByObject
@@ -71,7 +71,7 @@ class NodeBackend(Backend):
         token_file = self.config.token_file
         tls = None if tls is None or tls.mode == "off" else tls
         endpoints = [f"{'https' if tls else 'http'}://{address}" for address in dict.fromkeys(members)]
-        token = None if token_file is None else _root_token(Path(token_file))
+        token = None if token_file is None else _native.root_token(Path(token_file))
         settings = _native.ClientSettings(endpoints, self.timeout, None, tls, token, is_first_local)
         return ClientBackend(settings, self.timeout, self.protocols)
 
@@ -85,11 +85,3 @@ class NodeBackend(Backend):
                 with contextlib.closing(self.connect([leader])) as client:
                     return await client.exception_details(mode, query, on, timeout)
         return details
-
-
-def _root_token(file: Path) -> str:
-    try:
-        return _native.decode_text(file.read_bytes()).strip().partition("\n")[0].strip()
-    except (OSError, ValueError) as error:
-        reason = error.strerror if isinstance(error, OSError) else f"it {error}"
-        raise ConfigError(f"token_file cannot be read: {reason}") from None
