@@ -150,6 +150,7 @@ impl BlockingStore {
     }
 
     /// As [`Store::watch_raw`], with the options of `call`.
+    #[doc(hidden)]
     pub fn watch_raw(&self, request: WatchRequest, call: Call<'_>) -> Result<Watcher, Failure> {
         let watch = self.call(call, async |store| store.watch_raw(request).await)?;
         Ok(Watcher::new(watch, Arc::clone(&self.waiter)))

@@ -52,6 +52,7 @@ impl Watch {
     }
 
     /// Polls for the next item. Unlike the stream, it tries again after any error.
+    #[doc(hidden)]
     pub fn poll_change(&mut self, context: &mut Context<'_>) -> Poll<Result<Changes, Failure>> {
         let (source, changes) = ready!(self.pending.as_mut().poll(context));
         self.pending = next_change(source);
@@ -98,6 +99,7 @@ impl Store {
 
     /// As [`Store::watch_with`], but a deleted key has its last revision, version and lease, as in
     /// `GET /api/watch`.
+    #[doc(hidden)]
     pub async fn watch_raw(&self, request: WatchRequest) -> Result<Watch, Failure> {
         super::txn::check_keys(&request.keys)?;
         let source = self.backend.watch(request, self.options).await?;
