@@ -63,6 +63,7 @@ pub fn is_system_file(name: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
     use std::fs::{self, OpenOptions, TryLockError};
 
     use super::*;
@@ -76,7 +77,7 @@ mod tests {
             [(); 2].map(|()| OpenOptions::new().read(true).write(true).open(&path).unwrap());
         try_lock(&first).unwrap();
         first.write_all_at(b"ab", 1).unwrap();
-        assert!(matches!(try_lock(&second), Err(TryLockError::WouldBlock)));
+        assert_matches!(try_lock(&second), Err(TryLockError::WouldBlock));
         let mut text = [0; 4];
         second.read_exact_at(&mut text, 1).unwrap();
         assert_eq!(&text, b"ab45");

@@ -246,6 +246,8 @@ pub(crate) fn completions(shell: Shell) -> Vec<u8> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use crate::client::args::ClientCommand;
 
@@ -280,7 +282,7 @@ mod tests {
 
     #[test]
     fn a_first_word_that_is_a_command_is_the_command() {
-        assert!(matches!(parse("cluster").unwrap().command, Some(Command::Cluster(_))));
+        assert_matches!(parse("cluster").unwrap().command, Some(Command::Cluster(_)));
         assert!(parse("cluster 12000").is_err());
         assert!(parse("clusters 12000").is_ok());
     }

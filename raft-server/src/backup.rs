@@ -19,7 +19,7 @@ use crate::progress::copy_download;
 use crate::signals::Signals;
 
 /// The default timeout for taking the snapshot, and then for receiving each chunk of it.
-const TIMEOUT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_mins(1);
 
 /// `raft-server backup`.
 #[derive(Debug, Args)]

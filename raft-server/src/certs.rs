@@ -23,13 +23,13 @@ use rcgen::{
 use crate::failure::Failure;
 use crate::path_expansion;
 
-const DAY: Duration = Duration::from_secs(24 * 3600);
+const DAY: Duration = Duration::from_hours(24);
 /// The CA's validity, which exceeds that of its certificates.
 const CA_VALIDITY_DAYS: u32 = 3650;
 /// The CA's common name in its certificate.
 const CA_NAME: &str = "Authority of a Raft cluster";
 /// Certificates are backdated by this much, to tolerate clock skew.
-const CLOCK_SKEW_MARGIN: Duration = Duration::from_secs(3600);
+const CLOCK_SKEW_MARGIN: Duration = Duration::from_hours(1);
 
 /// `raft-server certs`.
 #[derive(Debug, Args)]

@@ -20,7 +20,7 @@ use crate::store::{Compare, Comparison, LeaseId, LeaseRequests, Op, Store, milli
 pub(super) const LOG_TARGET: &str = "raft_node::lock";
 /// For how long beyond its TTL the revocation of a lease is retried. A lease outlasts an outage of the
 /// cluster, because a new leader restarts its TTL.
-const REVOKE_RETRY_PERIOD: Duration = Duration::from_secs(600);
+const REVOKE_RETRY_PERIOD: Duration = Duration::from_mins(10);
 const REVOKE_RETRY_DELAY: Duration = Duration::from_millis(250);
 
 /// A lease that a background thread renews. Its keys are deleted when it is released, or one TTL after the

@@ -13,7 +13,7 @@ use serde::de::DeserializeOwned;
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
 fn main() -> Result<()> {
-    let timeout = std::time::Duration::from_secs(60);
+    let timeout = std::time::Duration::from_mins(1);
     let store = Client::new(ClientConfig { timeout, ..ClientConfig::default() })?.store();
     for line in stdin().lines() {
         match line?.splitn(4, ' ').collect::<Vec<_>>()[..] {

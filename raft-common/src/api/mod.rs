@@ -21,7 +21,7 @@ pub use raft_core::kv::{Changed, Changes, Item, Key, KeyValue, Keys, Value};
 pub use raft_core::replica::Consistency;
 
 /// Longer timeouts are reduced to this, so that clocks can represent the deadline.
-pub const MAX_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
+pub const MAX_TIMEOUT: Duration = Duration::from_hours(24);
 
 /// What to watch.
 #[derive(Clone, Debug, PartialEq, Eq)]

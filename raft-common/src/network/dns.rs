@@ -157,7 +157,7 @@ mod tests {
             let began = Instant::now();
             let (_sender, lookup) = watch::channel(result.map(|result| (began, result)));
             resolver.0.lock().lookups.insert(("db".to_owned(), 1), lookup);
-            let found = resolver.find("db", 1, began + Duration::from_secs(60)).await;
+            let found = resolver.find("db", 1, began + Duration::from_mins(1)).await;
             assert_eq!(found.ok().as_ref(), expected);
             assert!(began.elapsed() < 2 * REFRESH_TIMEOUT);
         }

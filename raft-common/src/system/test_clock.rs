@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::time::Duration;
 
 /// The limit for anything that a test expects to happen. A passing test never waits that long.
-pub const TIMEOUT: Duration = Duration::from_secs(60);
+pub const TIMEOUT: Duration = Duration::from_mins(1);
 
 thread_local! {
     static IS_IN_USE: Cell<bool> = const { Cell::new(false) };

@@ -31,6 +31,8 @@ pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, NotText> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     /// Encodes a text as Windows does.
@@ -70,6 +72,6 @@ mod tests {
     #[test]
     fn utf8_is_neither_copied_nor_changed() {
         let text = "é \u{fffd} \u{feff}";
-        assert!(matches!(decode(text.as_bytes()), Ok(Cow::Borrowed(same)) if same == text));
+        assert_matches!(decode(text.as_bytes()), Ok(Cow::Borrowed(same)) if same == text);
     }
 }

@@ -226,7 +226,7 @@ fn a_call_can_be_interrupted() {
         asked.get() == 3
     };
     let call =
-        Call { timeout: Some(Duration::from_secs(60)), interrupted: Some(&interrupted), ..Call::default() };
+        Call { timeout: Some(Duration::from_mins(1)), interrupted: Some(&interrupted), ..Call::default() };
     assert_eq!(get_with(&node.store(), call).unwrap_err().code, FailureCode::Interrupted);
     assert_eq!(asked.get(), 3);
 }
@@ -238,8 +238,7 @@ fn a_signal_handler_may_stop_the_node_that_a_call_waits_for() {
         node.stop(Call::default()).unwrap();
         false
     };
-    let call =
-        Call { timeout: Some(Duration::from_secs(60)), interrupted: Some(&handler), ..Call::default() };
+    let call = Call { timeout: Some(Duration::from_mins(1)), interrupted: Some(&handler), ..Call::default() };
     assert_eq!(get_with(&node.store(), call).unwrap_err().code, FailureCode::ShuttingDown);
 }
 
@@ -435,7 +434,7 @@ fn a_client_can_be_stopped_during_calls() {
             first.call_once(|| waits.send(()).unwrap());
             false
         };
-        let timeout = Some(Duration::from_secs(60));
+        let timeout = Some(Duration::from_mins(1));
         set_with(&client.store(), Call { timeout, interrupted: Some(&interrupted), ..Call::default() })
     };
     std::thread::scope(|scope| {
@@ -456,6 +455,6 @@ fn a_watch_waits_for_a_leader_as_long_as_its_call_says() {
     let begun = Instant::now();
     let interrupted = || begun.elapsed() > Duration::from_millis(600);
     let call =
-        Call { timeout: Some(Duration::from_secs(60)), interrupted: Some(&interrupted), ..Call::default() };
+        Call { timeout: Some(Duration::from_mins(1)), interrupted: Some(&interrupted), ..Call::default() };
     assert_eq!(node.store().watch_raw(request, call).unwrap_err().code, FailureCode::Interrupted);
 }

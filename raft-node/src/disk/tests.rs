@@ -1,5 +1,6 @@
 //! Tests the disk on a real file system. Links to `/dev/full` simulate a full disk.
 
+use std::assert_matches;
 use std::fs::{self, File};
 use std::io::ErrorKind;
 use std::os::unix::fs::{FileExt, symlink};
@@ -89,7 +90,7 @@ fn a_log_written_by_the_thread_is_found_again() {
     let (mut writer, ops) = create(&identity(), OPTIONS);
     {
         let dir = open(&path);
-        assert!(matches!(recover(&dir, &node_1(), OPTIONS), Ok(Recovery::Empty)));
+        assert_matches!(recover(&dir, &node_1(), OPTIONS), Ok(Recovery::Empty));
         dir.apply(&ops).expect("created");
     }
     let mut entries = Vec::new();
@@ -188,7 +189,7 @@ fn a_directory_is_locked_exclusively() {
     let holders = format!("this very process, or by process {} of another container: ", std::process::id());
     assert!(text.contains(&holders), "{text}");
     let (disk, _completions) = spawn(first);
-    assert!(matches!(DataDir::open(root.path()), Err(DataDirError::Locked { .. })));
+    assert_matches!(DataDir::open(root.path()), Err(DataDirError::Locked { .. }));
     drop(disk);
     drop(open(root.path()));
 
@@ -269,7 +270,7 @@ fn operations_that_need_the_path_wait_until_the_directory_is_back() {
         fs::rename(&path, &moved).expect("moved");
         let (disk, completions) = spawn(dir);
         disk.submit(batch(1, ops));
-        assert!(matches!(completions.recv_timeout(TIMEOUT), Ok(Completion::Full(_))), "{file}");
+        assert_matches!(completions.recv_timeout(TIMEOUT), Ok(Completion::Full(_)), "{file}");
         assert_eq!(completions.recv_timeout(Duration::from_millis(100)).ok(), None, "{file}");
         fs::rename(&moved, &path).expect("moved back");
         while completions.recv_timeout(TIMEOUT).expect("a report") != Completion::Persisted(WriteSeq(1)) {}

@@ -1,3 +1,4 @@
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -445,7 +446,7 @@ fn a_command_of_the_store_cannot_be_put_into_the_log_of_a_state_machine() {
     let inner = node.node().inner();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let refused = runtime.block_on(inner.append_entries(NodeId::new("b").unwrap(), request)).unwrap_err();
-    assert!(matches!(refused, RequestError::OtherStateMachine { .. }), "{refused}");
+    assert_matches!(refused, RequestError::OtherStateMachine { .. });
 }
 
 #[test]

@@ -9,7 +9,7 @@ use super::inbox::ReportRequest;
 use super::{Node, sleep};
 use crate::api::error::RequestError;
 
-const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
+const DEFAULT_TIMEOUT: Duration = Duration::from_mins(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 impl Node {

@@ -9,7 +9,7 @@ use super::{AuthorizedNode, Node, ReadOptions};
 use crate::api::error::RequestError;
 
 /// Longer timeouts are reduced to this, so that clocks can represent the deadline.
-const MAX_TIMEOUT: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
+const MAX_TIMEOUT: Duration = Duration::from_hours(100 * 365 * 24);
 
 /// Why a node is not ready.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

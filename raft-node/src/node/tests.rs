@@ -1,3 +1,4 @@
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
@@ -199,7 +200,7 @@ fn assert_tells_of_the_end(file: &Path, applied: u64) {
     // The effects of the last event are missing, because the replica panicked before it finished.
     assert!(!steps.last().unwrap().starts_with(' '), "{steps:#?}");
     let mended = replay(file, RecordingSelector::Current, &mut |_, _| {}).unwrap_err();
-    assert!(matches!(&mended, ReplayError::Differs(why) if why.to_string().contains("crashed here")));
+    assert_matches!(&mended, ReplayError::Differs(why) if why.to_string().contains("crashed here"));
 }
 
 #[tokio::test]

@@ -266,6 +266,8 @@ fn units(bytes: usize) -> u32 {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     const TOTAL: usize = DEFAULT_BUDGET_BYTES;
@@ -290,7 +292,7 @@ mod tests {
             budgets.listing(move || async move { Ok::<_, MemoryError>(bytes) }, |bytes| *bytes)
         };
         let slow_readers = budgets.responses.take(TOTAL).unwrap();
-        assert!(matches!(list(SMALL_BODY_BYTES).await, Ok((SMALL_BODY_BYTES, None))));
+        assert_matches!(list(SMALL_BODY_BYTES).await, Ok((SMALL_BODY_BYTES, None)));
         assert_eq!(list(SMALL_BODY_BYTES + 1).await.unwrap_err(), MemoryError::Exhausted);
         let (large, ()) = tokio::join!(list(1 << 20), async { drop(slow_readers) });
         assert_eq!((large.as_ref().unwrap().0, budgets.responses.used()), (1 << 20, 1 << 20));

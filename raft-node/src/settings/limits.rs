@@ -39,7 +39,7 @@ impl Default for Limits {
             buffer_mib: 256,
             head_bytes: 32 << 10,
             head_timeout: Duration::from_secs(5),
-            body_timeout: Duration::from_secs(60),
+            body_timeout: Duration::from_mins(1),
             watchers: 10_000,
             keys: 0,
             store_mib: 0,

@@ -8,7 +8,7 @@ use raft_node::NodeBuilder;
 use raft_node::blocking::Call;
 use raft_node::machine::{Committed, Machine, StateMachine};
 
-const TIMEOUT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_mins(1);
 
 struct Spawner(std::sync::mpsc::Sender<()>);
 

@@ -4,6 +4,7 @@
 #[path = "../../../raft-client/examples/store.rs"]
 mod example;
 
+use std::assert_matches;
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
@@ -25,7 +26,7 @@ use raft_node::NodeBuilder;
 use raft_node::machine::Machine;
 
 /// No lease with this TTL expires during a test.
-const TTL: Duration = Duration::from_secs(600);
+const TTL: Duration = Duration::from_mins(10);
 
 fn local(node: &Node) -> Store {
     node.store().with_timeout(TIMEOUT)
@@ -157,7 +158,7 @@ async fn a_read_that_does_not_fit_into_the_result_fails_the_transaction() {
         assert_eq!(store.get_json("n").await?, Some(1));
 
         let page = store.txn(Txn::new().then(Op::get(prefix("big/")))).await?.results;
-        assert!(matches!(&page[..], [OperationResult::Got(page)] if page.more && page.count == 8));
+        assert_matches!(&page[..], [OperationResult::Got(page)] if page.more && page.count == 8);
         Ok(())
     })
     .await;
@@ -281,7 +282,7 @@ async fn a_lost_lock_differs_from_a_failed_compare_and_swap() {
             assert_eq!(create().await.unwrap_err().code, code);
             let response = store.txn(txn.clone()).await?;
             assert_eq!((response.succeeded, response.lock_lost), (false, lock_lost));
-            assert!(matches!(&response.results[..], [OperationResult::Got(page)] if page.count == 1));
+            assert_matches!(&response.results[..], [OperationResult::Got(page)] if page.count == 1);
             // This detaches the key from its lease.
             store.set(second.key(), 0).await?;
         }
@@ -306,7 +307,7 @@ async fn neither_branch_of_a_fenced_transaction_writes_without_all_its_locks() {
 
             let response = store.txn(first_branch.clone()).await?;
             assert_eq!((response.succeeded, response.lock_lost), (true, false));
-            assert!(matches!(response.results[..], [OperationResult::Incremented { value: 1, .. }]));
+            assert_matches!(response.results[..], [OperationResult::Incremented { value: 1, .. }]);
             let response = store.txn(second_branch.clone()).await?;
             assert_eq!((response.succeeded, response.lock_lost), (false, false));
             let [OperationResult::Incremented { value: 11, .. }, OperationResult::Got(written)] =

@@ -1,6 +1,5 @@
 //! The access token and the TLS files with which a command connects.
 
-use std::convert::Infallible;
 use std::path::PathBuf;
 
 use clap::Args;
@@ -20,7 +19,7 @@ pub(crate) struct CredentialArgs {
     /// Always rejected: other users of the host can read the arguments of a command.
     // The parser discards the secret.
     #[arg(long, global = true, hide = true, num_args = 0..=1, value_name = "TOKEN",
-          value_parser = |_: &str| Ok::<(), Infallible>(()))]
+          value_parser = |_: &str| Ok::<(), !>(()))]
     token: Option<Option<()>>,
     /// Connect with TLS, and trust this CA certificate [env: RAFT_TLS_CA]
     #[arg(long, global = true, value_name = "FILE", value_parser = path_expansion::value_parser())]

@@ -1,6 +1,5 @@
 //! `client members`: changes the cluster's members.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use raft_node::client::{Changed, Client, ClientError, Member, NewMember};
@@ -45,7 +44,7 @@ impl JoiningNode {
     }
 
     /// Prints on stderr what the command waits for.
-    async fn report_waiting(&self, client: &Client) -> Infallible {
+    async fn report_waiting(&self, client: &Client) -> ! {
         sleep(PROGRESS_DELAY).await;
         let JoiningNode { node_id, address, .. } = self;
         let members = client.members().await.unwrap_or_default().members;

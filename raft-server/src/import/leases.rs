@@ -3,7 +3,6 @@
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::time::Duration;
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
@@ -95,7 +94,7 @@ impl<'a> LeaseCopier<'a> {
     }
 
     /// Renews each lease after a quarter of its TTL.
-    pub(super) async fn keep_alive(&self) -> Infallible {
+    pub(super) async fn keep_alive(&self) -> ! {
         loop {
             sleep(RENEWAL_CHECK_INTERVAL).await;
             // The next round tries again.

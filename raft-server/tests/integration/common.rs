@@ -13,7 +13,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use tokio::net::TcpSocket;
 
 /// The limit for anything that a test expects to happen. A passing test never waits that long.
-pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
+pub(crate) const TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Returns the command, which runs in `directory`.
 pub(crate) fn command(directory: &Path, arguments: &[&str]) -> Command {

@@ -16,7 +16,7 @@ use crate::values::Random;
 const BACKOFF: Duration = Duration::from_millis(10);
 
 /// How long a failed write is retried during the preload. A node may be down meanwhile.
-const PRELOAD_TIMEOUT: Duration = Duration::from_secs(60);
+const PRELOAD_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// The maximum number of concurrent writes during the preload.
 const MAX_PRELOADERS: u32 = 16;

@@ -136,7 +136,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_request_that_waited_is_due_at_its_time() {
-        let pacer = Pacer::new(Some(1000.0), Duration::from_secs(60), 3);
+        let pacer = Pacer::new(Some(1000.0), Duration::from_mins(1), 3);
         let first = pacer.next().await.unwrap();
         // The only caller is busy.
         thread::sleep(Duration::from_millis(20));
@@ -148,7 +148,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_closed_loop_waits_for_nothing() {
-        let pacer = Pacer::new(None, Duration::from_secs(60), 1);
+        let pacer = Pacer::new(None, Duration::from_mins(1), 1);
         assert!(pacer.next().await.is_some());
         assert!(pacer.next().await.is_none());
         let over = Pacer::new(None, Duration::ZERO, 1);

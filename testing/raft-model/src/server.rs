@@ -467,7 +467,7 @@ impl StepInProgress {
 
 /// Clients wait longer than the model's time ever advances.
 fn client_timeout() -> Time {
-    NOW + Duration::from_secs(1800)
+    NOW + Duration::from_mins(30)
 }
 
 impl Input {

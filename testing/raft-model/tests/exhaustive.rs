@@ -10,7 +10,7 @@ fn explore(bounds: Bounds) -> Report {
         ResourceUsage {
             threads: 2,
             max_states: 20_000_000,
-            timeout: Duration::from_secs(900),
+            timeout: Duration::from_mins(15),
             until_broken: true,
         },
     );

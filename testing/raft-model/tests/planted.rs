@@ -21,7 +21,7 @@ fn explore(bug: Bug, bounds: Bounds) -> Report {
         ResourceUsage {
             threads: 1,
             max_states: 6_000_000,
-            timeout: Duration::from_secs(900),
+            timeout: Duration::from_mins(15),
             until_broken: true,
         },
     );

@@ -1,5 +1,7 @@
 //! Endpoints that do not respond.
 
+use std::assert_matches;
+
 use raft_common::network::test_hosts::silent;
 
 use super::*;
@@ -115,7 +117,7 @@ async fn a_non_idempotent_request_is_sent_once() {
         |server: &MockServer| server.seen().iter().filter(|seen| seen.line.starts_with("POST")).count();
     assert_eq!(sent(&good), 1);
     let error = client(&[&frozen.address, &good.address], 1000).transfer(None).await.unwrap_err();
-    assert!(matches!(error, ClientError::Timeout { maybe_happened: true, .. }), "{error:?}");
+    assert_matches!(error, ClientError::Timeout { maybe_happened: true, .. });
     assert_eq!((sent(&frozen), sent(&good)), (1, 1));
 }
 

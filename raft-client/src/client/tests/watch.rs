@@ -1,5 +1,7 @@
 //! Watches through scripted servers.
 
+use std::assert_matches;
+
 use raft_core::types::LogIndex;
 
 use super::*;
@@ -56,7 +58,7 @@ async fn a_watch_fails_over_without_gaps_or_duplicates() {
         assert_eq!(watcher.revision().0, revision);
     }
     let forgotten = watcher.next().await.unwrap_err();
-    assert!(matches!(&forgotten, ClientError::Problem { code, .. } if code == "compacted"), "{forgotten}");
+    assert_matches!(&forgotten, ClientError::Problem { code, .. } if code == "compacted");
     let asked = asked.lock().clone();
     let since: Vec<Option<&str>> = asked.iter().map(|(_, since)| since.as_deref()).collect();
     let five = Some("5");

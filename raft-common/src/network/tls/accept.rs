@@ -25,10 +25,10 @@ const LOG_TARGET: &str = "raft_node::network::tls::accept";
 const HANDSHAKE_RECORD_TYPE: u8 = 22;
 
 /// How long to wait until the same warning is repeated.
-const WARNING_INTERVAL: Duration = Duration::from_secs(24 * 3600);
+const WARNING_INTERVAL: Duration = Duration::from_hours(24);
 
 /// The shortest interval between two warnings about callers' certificates.
-const REJECTION_LOG_INTERVAL: Duration = Duration::from_secs(60);
+const REJECTION_LOG_INTERVAL: Duration = Duration::from_mins(1);
 
 /// Performs the server's side of TLS handshakes, and verifies peers.
 #[derive(Debug, Default)]

@@ -60,6 +60,8 @@ impl Validity {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use rustls::pki_types::pem::PemObject as _;
 
     use super::*;
@@ -101,9 +103,9 @@ FO7+jKNM21FjzE0OjCpm1LfdpqSez1aemwmL
     fn a_certificate_is_valid_in_its_first_and_last_second() {
         let validity = Validity { begin: 7, end: 9 };
         let error_at = |seconds| validity.error_at(UnixTime::since_unix_epoch(Duration::from_secs(seconds)));
-        assert!(matches!(error_at(6), Some(CertificateError::NotValidYetContext { .. })));
+        assert_matches!(error_at(6), Some(CertificateError::NotValidYetContext { .. }));
         assert_eq!((error_at(7), error_at(9)), (None, None));
-        assert!(matches!(error_at(10), Some(CertificateError::ExpiredContext { .. })));
+        assert_matches!(error_at(10), Some(CertificateError::ExpiredContext { .. }));
     }
 
     #[test]

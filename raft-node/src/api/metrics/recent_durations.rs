@@ -8,7 +8,7 @@ const WINDOW_SIZE: usize = 8;
 /// The minimum number for a meaningful median.
 const MIN_SAMPLES: usize = 4;
 /// Older samples are ignored.
-const MAX_AGE: Duration = Duration::from_secs(60);
+const MAX_AGE: Duration = Duration::from_mins(1);
 
 /// The durations of the last few operations. Adding one costs two atomic operations, and no lock.
 #[derive(Debug)]

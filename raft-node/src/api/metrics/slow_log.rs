@@ -71,6 +71,6 @@ mod tests {
 
     #[test]
     fn zero_logs_nothing() {
-        assert_eq!(SlowLog::new(Duration::ZERO).should_log(Duration::from_secs(3600)), None);
+        assert_eq!(SlowLog::new(Duration::ZERO).should_log(Duration::from_hours(1)), None);
     }
 }

@@ -1,5 +1,6 @@
 //! Tests recovery, restoring, and replacements that are interrupted at every step.
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::fs;
 use std::io;
@@ -94,7 +95,7 @@ fn the_most_up_to_date_of_two_survivors_makes_the_new_cluster() {
     assert_eq!(survey.missing().collect::<Vec<_>>(), [&id("c")]);
     assert!(survey.is_majority());
     let refused = survey.rebuild(&peers(&["a", "b"]), false).unwrap_err();
-    assert!(matches!(refused, OfflineError::Majority { here: 2, members: 3 }), "{refused}");
+    assert_matches!(refused, OfflineError::Majority { here: 2, members: 3 });
     assert_eq!((cluster_of(&a), cluster_of(&b)), (OLD, OLD), "nothing was changed");
 
     let founded = RecoveryPlan::of(&dirs, false).unwrap().rebuild(&peers(&["a", "b"]), true).unwrap();
@@ -120,7 +121,7 @@ fn one_survivor_of_three_is_recovered_alone() {
     let a = member(at.path(), "a", OLD, 5, 4);
     let dirs = [a.clone()];
     let refused = RecoveryPlan::of(&dirs, false).unwrap().rebuild(&peers(&["a", "d"]), false).unwrap_err();
-    assert!(matches!(&refused, OfflineError::NoDirectoryOf { node_id } if *node_id == id("d")), "{refused}");
+    assert_matches!(&refused, OfflineError::NoDirectoryOf { node_id } if *node_id == id("d"));
     let founded = RecoveryPlan::of(&dirs, false).unwrap().rebuild(&peers(&["a"]), false).unwrap();
     let alone = founded_in(peers(&["a"]), &[&a]);
     assert_eq!(found(&a).configuration(), Some(&alone));
@@ -415,7 +416,7 @@ fn a_recovery_that_reached_only_one_directory_is_completed() {
     }
     assert_eq!(cluster_of(&b), OLD);
     let refused = RecoveryPlan::of(&dirs, false).unwrap_err();
-    assert!(matches!(&refused, OfflineError::Interrupted { path } if *path == b), "{refused}");
+    assert_matches!(&refused, OfflineError::Interrupted { path } if *path == b);
     let survey = RecoveryPlan::of(&dirs, true).unwrap();
     assert_eq!(survey.completed(), std::slice::from_ref(&b));
     assert_eq!(survey.cluster_id(), new);

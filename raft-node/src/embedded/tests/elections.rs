@@ -33,7 +33,7 @@ async fn an_observer_follows_an_election_through_an_outage() {
     expect(&mut observers, None).await;
     assert_eq!(store.range(prefix("e")).await.unwrap().items, [], "observers are no contenders");
 
-    let options = LockOptions::default().ttl(Duration::from_secs(600));
+    let options = LockOptions::default().ttl(Duration::from_mins(10));
     let ann = store.campaign("e", "ann", options.clone()).await.unwrap();
     expect(&mut observers, Some(("ann", ann.token()))).await;
     let _nested = store.campaign("e/nested", "other", options.clone()).await.unwrap();

@@ -118,7 +118,7 @@ async fn a_store_keeps_its_node_running_and_a_node_handle_does_not() {
     drop(counter);
     store.set("key", 1).await.unwrap();
     let _watch = store.watch("key").await.unwrap();
-    let lease = store.lease(Duration::from_secs(600)).await.unwrap();
+    let lease = store.lease(Duration::from_mins(10)).await.unwrap();
     drop((store, lease));
     node.stopped().await.unwrap();
 }

@@ -1,5 +1,6 @@
 //! Objects that fail or diverge on some nodes, and heal from the leader's snapshot.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use std::time::Duration;
@@ -237,7 +238,7 @@ async fn a_halt_is_not_the_fault_of_a_query_in_flight() {
         object.set_failure(None);
         if early.is_none() {
             let code = query.await.err().map(|error| error.code);
-            assert!(matches!(code, None | Some(FailureCode::Failed)), "{code:?}");
+            assert_matches!(code, None | Some(FailureCode::Failed));
         }
     }
 }

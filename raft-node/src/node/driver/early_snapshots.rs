@@ -24,7 +24,7 @@ const DEBT_PER_PAUSE: u32 = 1000;
 const COMPARISON_DELAY: Duration = Duration::from_secs(30);
 
 /// How long optional snapshots wait for an absent member. One that stays down must not end them for good.
-const MAX_ABSENCE: Duration = Duration::from_secs(3600);
+const MAX_ABSENCE: Duration = Duration::from_hours(1);
 
 /// Whether optional snapshots wait for a follower whose last response is `silence` old. If it had to catch up
 /// from a snapshot, it would lose its history, and its own state of each object.
@@ -106,7 +106,7 @@ mod tests {
         for is_connected in [false, true] {
             let delays = |silence| delays_snapshots(is_connected, silence, &timing);
             assert!(delays(MIN_PAUSE) && delays(Duration::from_secs(3599)));
-            assert!(!delays(Duration::from_secs(3600)));
+            assert!(!delays(Duration::from_hours(1)));
         }
     }
 

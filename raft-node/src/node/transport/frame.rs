@@ -36,7 +36,7 @@ pub(crate) enum FrameError {
     #[error("a message does not match its checksum")]
     Checksum,
     #[error("a message cannot be read: {0}")]
-    Unreadable(postcard::DeserializerError<postcard::UnexpectedEnd, std::convert::Infallible>),
+    Unreadable(postcard::DeserializerError<postcard::UnexpectedEnd, !>),
 }
 
 /// Appends a message to the output buffer.
@@ -83,6 +83,8 @@ pub(crate) fn decode(received: &mut BytesMut) -> Result<Option<Message>, FrameEr
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use raft_core::types::Term;
 
@@ -125,7 +127,7 @@ mod tests {
         received.extend_from_slice(&(MAX_LENGTH as u32).to_le_bytes());
         received.extend_from_slice(&[0; 4]);
         for _ in 0..3 {
-            assert!(matches!(decode(&mut received), Ok(None)));
+            assert_matches!(decode(&mut received), Ok(None));
             assert!(received.capacity() >= MAX_RESERVE_BYTES && received.capacity() < 2 * MAX_RESERVE_BYTES);
         }
     }
@@ -133,6 +135,6 @@ mod tests {
     #[test]
     fn an_unauthenticated_peer_cannot_declare_a_huge_frame() {
         let mut received = BytesMut::from(&b"GET / HTTP/1.1\r\n"[..]);
-        assert!(matches!(decode(&mut received), Err(FrameError::TooLong { .. })));
+        assert_matches!(decode(&mut received), Err(FrameError::TooLong { .. }));
     }
 }

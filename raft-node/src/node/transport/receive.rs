@@ -66,6 +66,8 @@ pub(crate) async fn receive(
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use raft_core::message::Message;
     use raft_core::types::Term;
     use tokio::time::sleep;
@@ -89,8 +91,8 @@ mod tests {
         peer.write_all(&frame::PING).await.unwrap();
         assert_eq!(peer.read_u8().await.unwrap(), frame::PONG);
         for _ in 1..bytes.len() {
-            assert!(matches!(inbox.recv().await, Some(Input::Observed(Observation::Receiving { .. }))));
+            assert_matches!(inbox.recv().await, Some(Input::Observed(Observation::Receiving { .. })));
         }
-        assert!(matches!(inbox.recv().await, Some(Input::Received { messages, .. }) if messages.len() == 1));
+        assert_matches!(inbox.recv().await, Some(Input::Received { messages, .. }) if messages.len() == 1);
     }
 }

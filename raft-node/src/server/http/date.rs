@@ -37,7 +37,7 @@ mod tests {
     #[test]
     fn the_date_follows_the_clock_back() {
         let mut cache = CachedDate::default();
-        assert_eq!(cache.at(UNIX_EPOCH + Duration::from_secs(86_400)), "Fri, 02 Jan 1970 00:00:00 GMT");
+        assert_eq!(cache.at(UNIX_EPOCH + Duration::from_hours(24)), "Fri, 02 Jan 1970 00:00:00 GMT");
         assert_eq!(cache.at(UNIX_EPOCH), "Thu, 01 Jan 1970 00:00:00 GMT");
     }
 }

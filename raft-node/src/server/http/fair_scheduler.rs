@@ -100,6 +100,7 @@ impl FairScheduler {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
     use std::sync::atomic::{AtomicUsize, Ordering};
 
     use tokio::task::{JoinSet, yield_now};
@@ -144,15 +145,15 @@ mod tests {
         for _ in 0..CONNECTIONS_PER_SLICE {
             assert!(wait(NextStep::TryRun).is_none());
         }
-        assert!(matches!(wait(NextStep::TryRun), Some(NextStep::Begin)));
+        assert_matches!(wait(NextStep::TryRun), Some(NextStep::Begin));
         for number in 0..2 * CONNECTIONS_PER_SLICE as u64 {
-            assert!(matches!(wait(NextStep::TryRun), Some(NextStep::Wait(given)) if given == number));
+            assert_matches!(wait(NextStep::TryRun), Some(NextStep::Wait(given)) if given == number);
         }
         let soon = NextStep::Wait(1);
         let late = NextStep::Wait(CONNECTIONS_PER_SLICE as u64);
-        assert!(matches!(wait(soon), Some(NextStep::Wait(1))));
+        assert_matches!(wait(soon), Some(NextStep::Wait(1)));
         assert!(wait(NextStep::Begin).is_none());
-        assert!(matches!(wait(NextStep::Wait(0)), Some(NextStep::Begin)), "somebody begins the next slice");
+        assert_matches!(wait(NextStep::Wait(0)), Some(NextStep::Begin), "somebody begins the next slice");
         assert!(wait(soon).is_none() && wait(late).is_some());
         assert!(
             wait(NextStep::Begin).is_none() && wait(late).is_some_and(|next| matches!(next, NextStep::Begin))

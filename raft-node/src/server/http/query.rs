@@ -331,7 +331,7 @@ mod tests {
             key: Some("a/../+".into()),
             node_id: Some("..".into()),
             consistency: Consistency::Stale,
-            timeout: Some(Duration::from_secs(60)),
+            timeout: Some(Duration::from_mins(1)),
             prefix: "a/b c".into(),
             limit: Some(10),
             after: Some("é".into()),
@@ -377,7 +377,7 @@ mod tests {
             assert!(problem.detail.starts_with("the query parameter after is "), "{}", problem.detail);
         }
         let long = Query::parse(Some("timeout_ms=3600000"), &[Param::LongTimeoutMs]).unwrap();
-        assert_eq!(long.timeout, Some(Duration::from_secs(3600)));
+        assert_eq!(long.timeout, Some(Duration::from_hours(1)));
         assert!(Query::parse(Some("timeout_ms=3600001"), &[Param::LongTimeoutMs]).is_err());
         let problem = Query::parse(Some("prefix=a"), &[Param::TimeoutMs]).unwrap_err();
         assert!(problem.detail.contains("prefix") && problem.detail.contains("timeout_ms"));

@@ -24,7 +24,7 @@ pub(super) fn head_bytes(parts: &Parts) -> usize {
 }
 
 /// How long a peak is reported at least.
-const PEAK_WINDOW: Duration = Duration::from_secs(60);
+const PEAK_WINDOW: Duration = Duration::from_mins(1);
 
 /// A limit on each request.
 #[derive(Debug)]

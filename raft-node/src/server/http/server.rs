@@ -1,6 +1,5 @@
 //! Accepts connections and serves HTTP/1 with hyper. `http2` and `multiplexed` serve the other protocols.
 
-use std::convert::Infallible;
 use std::future::poll_fn;
 use std::io;
 use std::pin::{Pin, pin};
@@ -321,7 +320,7 @@ async fn serve_http1<H: Handler>(
             response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         }
         response.headers_mut().insert(DATE, date::now());
-        Ok::<_, Infallible>(response.map(|body| body.responding(responding.upgrade()).sent_on(connection)))
+        Ok::<_, !>(response.map(|body| body.responding(responding.upgrade()).sent_on(connection)))
     });
     let max = connection.bounds().head_bytes();
     let mut serving = http1::Builder::new()

@@ -30,7 +30,7 @@ pub(super) const BODY_IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) const WRITE_STALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a client may take to read a whole response, plus a second for each [`MIN_READ_RATE`] bytes. The
 /// response uses memory until then.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
+const RESPONSE_TIMEOUT: Duration = Duration::from_mins(1);
 /// In bytes per second.
 const MIN_READ_RATE: usize = 16 << 10;
 /// How long a connection may be idle between requests.

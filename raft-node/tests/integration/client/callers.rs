@@ -15,7 +15,7 @@ use tokio::time::timeout;
 use crate::common::{Empty, TIMEOUT, client_config, wait_until};
 
 /// A leaked lease outlasts the test.
-const LONG_TTL: Duration = Duration::from_secs(3600);
+const LONG_TTL: Duration = Duration::from_hours(1);
 /// It is renewed every 2.5 seconds.
 const HELD_TTL: Duration = Duration::from_secs(19);
 const STEPS: usize = 120;

@@ -138,6 +138,8 @@ pub(super) fn command() -> clap::Command {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     fn client(text: &str) -> ClientCommand {
@@ -197,7 +199,7 @@ mod tests {
         };
         let both = line.options.or(base);
         assert_eq!((both.timeout().as_millis(), both.output()), (7, crate::client::args::OutputFormat::Json));
-        assert!(matches!(parse("--timeout 7 get k"), Ok(ParsedLine::Line(_))));
+        assert_matches!(parse("--timeout 7 get k"), Ok(ParsedLine::Line(_)));
     }
 
     #[test]
@@ -214,11 +216,11 @@ mod tests {
     #[test]
     fn empty_lines_and_exit_are_parsed() {
         for text in ["", "   ", "# set k v"] {
-            assert!(matches!(parse(text), Ok(ParsedLine::Nothing)), "{text}");
+            assert_matches!(parse(text), Ok(ParsedLine::Nothing), "{text}");
         }
         for text in ["exit", "quit"] {
             let Ok(ParsedLine::Line(line)) = parse(text) else { panic!("{text}") };
-            assert!(matches!(line.command, LineCommand::Exit));
+            assert_matches!(line.command, LineCommand::Exit);
         }
     }
 

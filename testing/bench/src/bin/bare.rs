@@ -7,7 +7,6 @@
 #![forbid(unsafe_code)]
 
 use std::cell::Cell;
-use std::convert::Infallible;
 use std::fs::File;
 use std::io::{self, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -41,7 +40,7 @@ fn main() -> ExitCode {
 }
 
 /// Serves one connection after the other.
-fn run(args: &[String]) -> io::Result<Infallible> {
+fn run(args: &[String]) -> io::Result<!> {
     let [address, log, followers @ ..] = args else { return Err(io::Error::other(USAGE)) };
     let mut log = Log::create(log)?;
     let listener = TcpListener::bind(address)?;
@@ -59,7 +58,7 @@ fn run(args: &[String]) -> io::Result<Infallible> {
 ///
 /// This thread also waits for its own log, so this node is always part of the majority. Another thread for
 /// the log would not make the responses earlier.
-fn serve(client: TcpStream, log: &mut Log, mut followers: Vec<Follower>) -> io::Result<Infallible> {
+fn serve(client: TcpStream, log: &mut Log, mut followers: Vec<Follower>) -> io::Result<!> {
     client.set_nodelay(true)?;
     let mut client = BufReader::new(client);
     let others = followers.len().div_ceil(2);

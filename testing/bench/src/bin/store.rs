@@ -30,7 +30,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
         }
         _ => return Err("usage: raft-bench-store ADDRESS | PORT DIRECTORY".into()),
     };
-    let store = store.with_timeout(Duration::from_secs(60));
+    let store = store.with_timeout(Duration::from_mins(1));
     store.set("connect", "").await?;
     for line in std::io::stdin().lines() {
         let line = line?;

@@ -1,5 +1,6 @@
 //! Tests both ends of a multiplexed connection.
 
+use std::assert_matches;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -161,10 +162,10 @@ async fn a_sent_call_has_an_unknown_outcome_when_the_connection_ends() {
     let server = start(true).await;
     let connection = server.connection().await.unwrap();
     let (lost, ()) = tokio::join!(ask(&connection, "/slow", Bytes::new()), server.stop_after(&connection));
-    assert!(matches!(lost, Err(TransportError::MaybeSent(_))), "{lost:?}");
+    assert_matches!(lost, Err(TransportError::MaybeSent(_)));
     assert!(!connection.is_open());
     let late = ask(&connection, "/", Bytes::new()).await;
-    assert!(matches!(late, Err(TransportError::NotSent(_))), "{late:?}");
+    assert_matches!(late, Err(TransportError::NotSent(_)));
 }
 
 #[tokio::test]

@@ -19,7 +19,7 @@ const TTL: u64 = 10;
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_millis(TTL * 1000 / 3);
 const KEEP_ALIVE_SLOTS: u32 = 7;
 /// How long the watches may take to open.
-const WATCH_OPEN_TIMEOUT: Duration = Duration::from_secs(60);
+const WATCH_OPEN_TIMEOUT: Duration = Duration::from_mins(1);
 
 #[derive(Clone, Copy, Default)]
 struct Counts {
