@@ -121,6 +121,7 @@ c_api_misuse.ROWS.update(
         "raft_result_free": Expectation(),
         "raft_info_free": Expectation(),
         "raft_last_error_entry": Expectation(),
+        "raft_last_error_reason": Expectation(),
     }
 )
 c_api_misuse.GOOD_TEXTS.update({"on": b"nothing", "request": b"POST /api/txn"})

@@ -148,6 +148,7 @@ static void conditions(raft_client *local, raft_client *client)
     CHECK(raft_client_set_with(local, "if/a", "\xff", 1, &options, 0, NULL) == RAFT_OK);
     CHECK(raft_last_error_entry() == NULL);
     CHECK(raft_client_set_text_with(client, "if/a", "no", &options, 0, &revision) == RAFT_CONDITION_FAILED);
+    CHECK(!strcmp(raft_last_error_reason(), ""));
     CHECK(revision == 0 && !strcmp(raft_value_data(raft_last_error_entry()->value), "\xff"));
     options.lease = 0;
     options.condition = RAFT_IF_VALUE;

@@ -1,5 +1,6 @@
 """Which of the processes that share a node hosts it: the latest code, and never a client-only process."""
 
+import json
 import logging
 import os
 import signal
@@ -17,7 +18,7 @@ from raft_harness.ports import free_ports
 from raft_harness.python_binding import environment, solo
 from raft_harness.web_servers import fetch, first_response, hosting_process, kill_group
 from raft_py import ConfigError, ListenError, NotRunningError, RaftError, RaftNode
-from raft_py._node.hosting_code import HostingCode
+from raft_py._node.hosting_code import CodeRecord, HostingCode
 from raft_py.batteries import ReplCounter
 
 IN_MEMORY = """
@@ -260,6 +261,15 @@ def test_a_fallback_yields_only_to_later_code_that_can_host(tmp_path: Path) -> N
     assert old.poll() is None
     new.claim_as_fallback()
     assert (old.poll(), new.poll().code) == (None, {"orders": 1})
+
+
+def test_a_record_is_written_for_the_previous_release_and_read_from_the_next(tmp_path: Path) -> None:
+    latest = tmp_path / "workers-code.latest"
+    HostingCode(tmp_path, {"orders": 1}, loaded=5).claim_as_fallback()
+    assert json.loads(latest.read_text()) == [os.getpid(), {"orders": 1}, -5]
+    record = CodeRecord(7, {"orders": 2}, 6.0, is_fallback=True)
+    latest.write_text(json.dumps({**record._asdict(), "of_tomorrow": 1}))
+    assert HostingCode(tmp_path, {"orders": 1}, loaded=5).newer() == record
 
 
 @pytest.mark.full

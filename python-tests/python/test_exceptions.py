@@ -29,8 +29,9 @@ def test_each_failure_has_its_class() -> None:
 
 @pytest.mark.parametrize("code", sorted(_errors.ERROR_CLASSES))
 def test_an_error_can_be_sent_to_another_process(code: str) -> None:
-    error = requests.exception_of(code, "what happened", {"h:1": "refused"}, True)
+    error = requests.exception_of(code, "what happened", {"h:1": "refused"}, True, reason="store_full")
     again = pickle.loads(pickle.dumps(error))
+    assert again.reason == "store_full"
     assert type(again) is type(error) is _errors.ERROR_CLASSES[code]
     assert (str(again), again.code, again.endpoints, again.maybe_happened) == (
         "what happened",
@@ -38,6 +39,14 @@ def test_an_error_can_be_sent_to_another_process(code: str) -> None:
         {"h:1": "refused"},
         True,
     )
+
+
+def test_an_error_without_a_reason_has_the_attributes_that_replicas_compare() -> None:
+    error = raft_py.ConflictError("raised by a command")
+    for copy in (error, pickle.loads(pickle.dumps(error))):
+        assert copy.reason is None
+        assert "reason" not in vars(copy)
+    assert list(vars(error)) == ["message", "maybe_happened", "endpoints"]
 
 
 def test_an_unknown_code_is_still_a_raft_error() -> None:

@@ -193,8 +193,8 @@ def test_only_a_locked_directory_is_marked_as_in_use(settings, tmp_path: Path) -
     other = {**settings, "port": free_ports(1)[0], "peers": None, "single": True}
     with RaftNode(**settings) as node, pytest.raises(DataDirectoryError) as locked:
         RaftNode(**other).start(timeout=1)
-    assert locked.value._is_in_use, node
+    assert locked.value.reason == "directory_in_use", node
     (file := tmp_path / "x is in use by y").touch()
     with pytest.raises(DataDirectoryError, match="is a file") as unusable:
         RaftNode(**{**other, "data_dir": file}, workers=True).start()
-    assert not unusable.value._is_in_use
+    assert unusable.value.reason is None

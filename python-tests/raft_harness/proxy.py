@@ -94,6 +94,10 @@ class ThrottlingProxy:
         """Whether to close the connection instead of forwarding this part of a response."""
         return False
 
+    def _changed(self, request: bytes) -> bytes:
+        """Returns what to forward in the place of this part of a request."""
+        return request
+
     def _forward(self, source: socket.socket, sink: socket.socket, is_request: bool) -> None:
         with contextlib.suppress(OSError):
             while piece := source.recv(CHUNK_SIZE):
@@ -104,7 +108,7 @@ class ThrottlingProxy:
                         time.sleep(len(piece) * self._seconds_per_byte)
                 elif self._closes_before(piece):
                     break
-                sink.sendall(piece)
+                sink.sendall(self._changed(piece) if is_request else piece)
         _close(source)
         _close(sink)
 

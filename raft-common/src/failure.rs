@@ -1,6 +1,8 @@
 //! The errors that programs get from nodes and clients, and that other languages translate. Each has a code
 //! for programs and a message for people, and says whether a write may have happened.
 
+mod reason;
+
 use bytes::Bytes;
 use raft_core::kv::{KeyValue, Refusal, Store};
 use raft_core::types::InvalidNodeId;
@@ -9,12 +11,17 @@ use crate::api::requests::InvalidRequest;
 use crate::api::rows::Row;
 use crate::api::value::InvalidJson;
 
+pub use reason::FailureReason;
+
 /// Why a call on a node or a client failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
+#[non_exhaustive]
 pub struct Failure {
     /// The kind of failure.
     pub code: FailureCode,
+    /// Distinguishes failures with the same code. An embedded node and a client give the same one.
+    pub reason: Option<FailureReason>,
     /// One line that says what failed and what to do.
     pub message: String,
     /// The failure of each endpoint, if a client could not reach the cluster.
@@ -25,11 +32,20 @@ pub struct Failure {
 
 /// The failure of one endpoint.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct EndpointFailure {
     /// `HOST:PORT`.
     pub endpoint: String,
     /// The reason.
     pub error: String,
+}
+
+impl EndpointFailure {
+    /// Creates the failure of the endpoint at this `HOST:PORT`.
+    #[must_use]
+    pub fn new(endpoint: impl Into<String>, error: impl Into<String>) -> EndpointFailure {
+        EndpointFailure { endpoint: endpoint.into(), error: error.into() }
+    }
 }
 
 /// Defines [`FailureCode`] from a list of its variants with their names.
@@ -38,6 +54,7 @@ macro_rules! failure_codes {
         /// The kinds of failure. New ones may be added, but none is renamed. Those that HTTP has too use the
         /// same `code`.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+        #[non_exhaustive]
         pub enum FailureCode {
             $($(#[$comment])* $variant,)*
         }
@@ -143,7 +160,13 @@ impl Failure {
     /// Creates a failure without further details.
     #[must_use]
     pub fn new(code: FailureCode, message: impl Into<String>) -> Failure {
-        Failure { code, message: message.into(), endpoints: Vec::new(), current: None }
+        Failure { code, reason: None, message: message.into(), endpoints: Vec::new(), current: None }
+    }
+
+    /// Sets the reason.
+    #[must_use]
+    pub fn with_reason(self, reason: impl Into<Option<FailureReason>>) -> Failure {
+        Failure { reason: reason.into(), ..self }
     }
 
     /// Creates the failure for an invalid argument.
@@ -190,7 +213,8 @@ impl Failure {
 pub fn omitted_read(has_written: bool) -> Failure {
     if !has_written {
         let refusal = Refusal::AnswerTooLong { most: Store::PAGE_BYTES as u64 };
-        return Failure::new(FailureCode::TooLarge, refusal.to_string());
+        return Failure::new(FailureCode::TooLarge, refusal.to_string())
+            .with_reason(FailureReason::ResultTooLarge);
     }
     let message = "the transaction was applied, but what it read is over 8 MiB: do not retry it, and \
                    read fewer keys in one transaction";

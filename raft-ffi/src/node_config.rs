@@ -87,7 +87,7 @@ fn change(config: &HandlePtr<raft_node_config>, apply: impl FnOnce(&mut Config))
 
 /// Changes the timing, which then no longer adapts.
 fn fix_timing(config: &HandlePtr<raft_node_config>, apply: impl FnOnce(&mut Config)) -> CallResult {
-    config.get()?.builder.lock().options_mut().fixed_timing = true;
+    config.get()?.builder.lock().config_mut().fixed_timing = true;
     change(config, apply)
 }
 
@@ -466,7 +466,7 @@ mod tests {
         let is_fixed_after = |set: &dyn Fn(HandlePtr<raft_node_config>) -> raft_status| {
             let mut config = raft_node_config::new(NodeId::new("n").unwrap(), 1);
             assert_eq!(set(HandlePtr::to(&mut config)), raft_status::RAFT_OK);
-            config.builder.lock().options().fixed_timing
+            config.builder.lock().config().fixed_timing
         };
         // SAFETY: the configuration outlives each call.
         unsafe {

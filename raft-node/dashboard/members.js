@@ -111,7 +111,7 @@ function ownReason(member) {
 
 /** An error as a sentence of its own. */
 function sentence(error) {
-  const plain = error.replace(/^cannot connect: /, "").replace(/ \(os error \d+\)/, "");
+  const plain = error.replace(/ \(os error \d+\)/, "");
   const first = plain.charAt(0).toUpperCase() + plain.slice(1);
   return /[.!?]$/.test(first) ? first : `${first}.`;
 }

@@ -1,17 +1,18 @@
 //! Converts a node's errors to the [`Failure`] that nodes and clients share.
 
-pub use raft_client::{Failure, FailureCode};
+pub use raft_client::{Failure, FailureCode, FailureReason};
 
 use crate::api::error::{RequestError, StartError};
 use crate::api::error_class::ErrorClass;
 use crate::node::Unready;
 use crate::settings::config::ConfigError;
-use crate::settings::with_setting_names;
 
 impl From<RequestError> for Failure {
     fn from(error: RequestError) -> Failure {
-        let ErrorClass { code, current, .. } = error.classify();
-        Failure { current, ..Failure::new(code, error.to_string()) }
+        let ErrorClass { code, reason, current } = error.classify();
+        let mut failure = Failure::new(code, error.to_string()).with_reason(reason);
+        failure.current = current;
+        failure
     }
 }
 
@@ -30,7 +31,7 @@ impl From<Unready> for Failure {
 
 impl From<ConfigError> for Failure {
     fn from(error: ConfigError) -> Failure {
-        Failure::new(FailureCode::Config, with_setting_names(&error.to_string()))
+        Failure::new(FailureCode::Config, error.to_string())
     }
 }
 
@@ -46,7 +47,7 @@ impl From<StartError> for Failure {
             StartError::Damaged(_) => FailureCode::Damaged,
             StartError::System(_) => FailureCode::System,
         };
-        Failure::new(code, error.to_string())
+        Failure::new(code, error.to_string()).with_reason(error.reason())
     }
 }
 

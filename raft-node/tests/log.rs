@@ -33,9 +33,9 @@ impl Write for Log {
 }
 
 fn start(id: &str) -> Node {
-    NodeBuilder::new(Config { request_timeout: TIMEOUT, ..Config::for_tests(id.parse().unwrap()) })
-        .start_blocking(Machine::store(), Call::default())
-        .unwrap()
+    let mut config = Config::for_tests(id.parse().unwrap());
+    config.request_timeout = TIMEOUT;
+    NodeBuilder::new(config).start_blocking(Machine::store(), Call::default()).unwrap()
 }
 
 fn capture_log() {

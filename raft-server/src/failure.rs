@@ -5,6 +5,8 @@ use std::io::{self, Write};
 
 use raft_common::system::secrets::without_secrets;
 use raft_node::core::describe::is_control_character;
+use raft_node::{FailureCode, FailureReason};
+use serde_json::json;
 
 /// The key does not exist, or a condition does not hold. Also used when a node fails after it has started.
 pub(crate) const EXIT_FAILURE: u8 = 1;
@@ -25,6 +27,10 @@ pub(crate) struct Failure {
     message: Option<String>,
     /// Whether the process should end by the signal that the code stands for.
     is_signal: bool,
+    /// The code and reason, if a call of the client has failed.
+    cause: Option<(FailureCode, Option<FailureReason>)>,
+    /// Whether the cause is reported as JSON.
+    is_json: bool,
 }
 
 impl Failure {
@@ -37,7 +43,27 @@ impl Failure {
 
     /// Creates a failure without a message.
     pub(crate) fn silent(code: u8) -> Failure {
-        Failure { code, message: None, is_signal: false }
+        Failure { code, message: None, is_signal: false, cause: None, is_json: false }
+    }
+
+    /// Creates the failure for a call of the client.
+    pub(crate) fn of_call(code: u8, failure: &raft_node::Failure) -> Failure {
+        Failure::new(code, failure).caused_by(failure.code, failure.reason)
+    }
+
+    /// Sets the code and reason for programs.
+    pub(crate) fn caused_by(self, code: FailureCode, reason: Option<FailureReason>) -> Failure {
+        Failure { cause: Some((code, reason)), ..self }
+    }
+
+    /// Chooses whether the failure of a call is reported as JSON.
+    pub(crate) fn with_json(self, is_json: bool) -> Failure {
+        Failure { is_json, ..self }
+    }
+
+    /// Whether no endpoint could be reached.
+    pub(crate) fn is_unreachable(&self) -> bool {
+        matches!(self.cause, Some((FailureCode::Unreachable, _)))
     }
 
     /// Creates the failure for a handled signal, from the code that a shell reports for it. The process then
@@ -64,9 +90,14 @@ impl Failure {
     /// Appends to the message, if there is one.
     pub(crate) fn with_note(self, note: impl Display) -> Failure {
         match &self.message {
-            Some(message) => Failure::new(self.code, format!("{message}; {note}")),
+            Some(message) => self.with_message(format!("{message}; {note}")),
             None => self,
         }
+    }
+
+    /// Replaces the message.
+    pub(crate) fn with_message(&self, message: String) -> Failure {
+        Failure { message: Failure::new(self.code, message).message, ..*self }
     }
 
     /// Creates the failure for an incomplete transfer. Unlike for other output, a closed pipe counts.
@@ -93,8 +124,13 @@ impl Failure {
 
     /// Prints the message, if there is one, and returns the exit code.
     pub(crate) fn report(self) -> u8 {
-        if let Some(message) = self.message {
-            print_notice(message);
+        match (self.message, self.cause) {
+            (Some(message), Some((code, reason))) if self.is_json => {
+                let reason = reason.map(FailureReason::as_str);
+                print_stderr(&json!({"error": message, "code": code.as_str(), "reason": reason}).to_string());
+            }
+            (Some(message), _) => print_notice(message),
+            (None, _) => {}
         }
         self.code
     }

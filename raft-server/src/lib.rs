@@ -46,7 +46,6 @@ use raft_common::system::threads::outlive_the_file_size_limit;
 pub fn main_with(program: Program, arguments: impl IntoIterator<Item = OsString>) -> u8 {
     let arguments = program.implied_command().into_iter().chain(arguments);
     invocation::remember(program);
-    raft_node::settings::name_settings_as_flags();
     // This applies to all files that the command writes: a node's data, a backup, or a log in a file.
     outlive_the_file_size_limit();
     raft_platform::process::enable_terminal_escapes();

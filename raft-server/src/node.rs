@@ -6,6 +6,7 @@ use std::thread;
 use std::time::Duration;
 
 use clap::Args;
+use raft_common::system::setting_names::SettingNames;
 use raft_common::system::setting_text::variable;
 use raft_node::config::{Storage, Tls, TlsMode};
 use raft_node::core::types::NodeId;
@@ -84,6 +85,9 @@ async fn serve(builder: NodeBuilder, drain_delay: Duration, supervision: Supervi
     let node = tokio::select! {
         started = start(builder) => match started {
             Ok(Ok(node)) => node,
+            Ok(Err(StartError::Config(error))) => {
+                return Err(Failure::usage(error.message(&SettingNames::FLAGS)));
+            }
             Ok(Err(error)) => return Err(Failure::usage(error)),
             Err(_) => return Err(Failure::general("the node's start ended without a result")),
         },

@@ -22,6 +22,7 @@ pub struct Token {
 /// Why there is no usable token. The message names the source, and does not show the token.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{origin} {reason}")]
+#[non_exhaustive]
 pub struct TokenError {
     origin: String,
     reason: String,

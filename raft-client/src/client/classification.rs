@@ -1,11 +1,8 @@
 //! Classifies the result of an attempt: a response, a reason to retry, or the error of the call.
 
-use std::sync::atomic::Ordering;
-
 use raft_common::api::http::ApiResponse;
-use raft_common::api::protocol::{
-    CONFLICTING_DATA, ErrorCause, OBJECT_HALTED, OBJECT_HEALING, PROBLEM_TYPE, SESSION_EXPIRED, STORE_FULL,
-};
+use raft_common::api::protocol::{PROBLEM_TYPE, problem_reason};
+use raft_common::failure::FailureReason;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
@@ -42,26 +39,28 @@ struct Problem {
 }
 
 impl Problem {
+    fn reason(&self) -> Option<FailureReason> {
+        problem_reason(&self.code, self.reason.as_deref(), &self.detail)
+    }
+
     /// The error of a call that the node at `endpoint` refused.
     fn refusal(self, status: u16, endpoint: &Endpoint) -> ClientError {
+        let reason = self.reason();
         let Problem { code, mut detail, current, .. } = self;
-        if code == "no_leader" {
-            return ClientError::NoLeader { detail };
-        }
         if status == 412 {
             let current = current.map_or_else(|| "null".to_owned(), |current| current.get().to_owned());
             return ClientError::ConditionFailed { detail, current };
         }
-        if status == 401 && ErrorCause::of(&detail) != Some(ErrorCause::UnknownCommonName) {
+        if status == 401 && reason != Some(FailureReason::UnknownCommonName) {
             detail = endpoint.unauthorized();
         }
-        if ErrorCause::of(&detail) == Some(ErrorCause::TlsRequired) {
+        if reason == Some(FailureReason::TlsRequired) {
             endpoint.checked.forget_all();
             if !endpoint.client_has_ca {
                 detail.push_str(", and name the cluster's CA certificate in RAFT_TLS_CA");
             }
         }
-        ClientError::Problem { code, status, detail }
+        ClientError::problem(status, &code, reason, detail)
     }
 }
 
@@ -103,7 +102,7 @@ impl Endpoint {
             TransportError::NotANode(detail) => self.protocol_error(detail),
             TransportError::Refused(error) => error,
             TransportError::NotSent(error) => {
-                let failures = vec![EndpointFailure { endpoint: self.address.clone(), error }];
+                let failures = vec![EndpointFailure::new(&self.address, error)];
                 ClientError::Unreachable { failures }
             }
             TransportError::MaybeSent(error) => ClientError::lost(&self.address, error),
@@ -147,21 +146,22 @@ pub(super) fn classify_response(
             };
         }
     };
+    let reason = problem.reason();
     match status {
         409 if matches!(request.idempotency, Some(Idempotency::Sequenced(_)))
-            && problem.reason.as_deref() == Some(SESSION_EXPIRED) =>
+            && reason == Some(FailureReason::SessionExpired) =>
         {
             AttemptOutcome::SessionExpired(problem.detail)
         }
-        503 if matches!(problem.reason.as_deref(), Some(OBJECT_HALTED | OBJECT_HEALING)) => {
+        503 if matches!(reason, Some(FailureReason::ObjectHalted | FailureReason::ObjectHealing)) => {
             retry.record_retryable(position, problem.detail.clone(), false);
-            let is_everywhere = retry.mark_halted(position, problem.reason.as_deref() == Some(OBJECT_HALTED));
+            let is_everywhere = retry.mark_halted(position, reason == Some(FailureReason::ObjectHalted));
             let error = problem.refusal(status, endpoint);
             retry.set_rejection(Some(error.clone()));
             if is_everywhere { AttemptOutcome::Refused(error) } else { AttemptOutcome::Retry }
         }
         // This process belongs to its own node's cluster, and the other endpoints are not in it.
-        503 if problem.reason.as_deref() == Some(CONFLICTING_DATA) && retry.is_local(position) => {
+        503 if reason == Some(FailureReason::ConflictingData) && retry.is_local(position) => {
             AttemptOutcome::Refused(problem.refusal(status, endpoint))
         }
         429 | 502..=504 => {
@@ -172,9 +172,6 @@ pub(super) fn classify_response(
             retry.set_rejection(is_outage.then(|| problem.refusal(status, endpoint)));
             AttemptOutcome::Retry
         }
-        _ => {
-            retry.is_store_full.store(problem.reason.as_deref() == Some(STORE_FULL), Ordering::Relaxed);
-            AttemptOutcome::Refused(problem.refusal(status, endpoint))
-        }
+        _ => AttemptOutcome::Refused(problem.refusal(status, endpoint)),
     }
 }

@@ -1,13 +1,12 @@
 //! The errors of the client.
 
-use raft_common::api::protocol::ErrorCause;
-
 pub use raft_common::failure::EndpointFailure;
-use raft_common::failure::{Failure, FailureCode};
+use raft_common::failure::{Failure, FailureCode, FailureReason};
 use raft_common::session::NoRandomNumbers;
 
 /// Why a call failed. Each message is one line.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
 pub enum ClientError {
     /// An argument is invalid. Nothing was sent.
     #[error("{0}")]
@@ -20,9 +19,12 @@ pub enum ClientError {
     },
     /// The nodes that could be reached knew no leader before the deadline. The call had no effect.
     #[error("{detail}")]
+    #[non_exhaustive]
     NoLeader {
         /// A node's explanation.
         detail: String,
+        /// See [`ClientError::reason`].
+        reason: Option<FailureReason>,
     },
     /// The deadline passed.
     #[error("timed out{}: {}", unknown_outcome_note(*.maybe_happened), failure_list(.failures))]
@@ -44,12 +46,15 @@ pub enum ClientError {
     /// A node refused the call, with this status and code in its `application/problem+json`. The call had no
     /// effect, except that a single node keeps a new member as a learner.
     #[error("{detail}")]
+    #[non_exhaustive]
     Problem {
         /// The stable code.
         code: String,
         /// The HTTP status.
         status: u16,
-        /// The reason.
+        /// See [`ClientError::reason`].
+        reason: Option<FailureReason>,
+        /// What failed, and what to do.
         detail: String,
     },
     /// The condition of a write does not hold. The call had no effect.
@@ -74,14 +79,28 @@ pub enum ClientError {
 }
 
 impl ClientError {
-    /// Whether a node refused the request for this cause.
-    pub(super) fn is(&self, cause: ErrorCause) -> bool {
-        matches!(self, ClientError::Problem { detail, .. } if ErrorCause::of(detail) == Some(cause))
+    /// Returns what distinguishes this error from others with the same code.
+    #[must_use]
+    pub fn reason(&self) -> Option<FailureReason> {
+        match self {
+            ClientError::NoLeader { reason, .. } | ClientError::Problem { reason, .. } => *reason,
+            _ => None,
+        }
+    }
+
+    /// Creates the error for a node's problem document.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn problem(status: u16, code: &str, reason: Option<FailureReason>, detail: String) -> ClientError {
+        match code {
+            "no_leader" => ClientError::NoLeader { detail, reason },
+            _ => ClientError::Problem { code: code.to_owned(), status, reason, detail },
+        }
     }
 
     /// The error of a request without effect whose response did not arrive, or not all of it.
     pub(super) fn lost(endpoint: &str, error: impl Into<String>) -> ClientError {
-        let failures = vec![EndpointFailure { endpoint: endpoint.to_owned(), error: error.into() }];
+        let failures = vec![EndpointFailure::new(endpoint, error)];
         ClientError::Timeout { maybe_happened: false, failures }
     }
 }
@@ -95,6 +114,7 @@ impl From<NoRandomNumbers> for ClientError {
 impl From<ClientError> for Failure {
     fn from(error: ClientError) -> Failure {
         let message = error.to_string();
+        let reason = error.reason();
         let (code, endpoints) = match error {
             ClientError::InvalidInput(_) => (FailureCode::BadRequest, Vec::new()),
             ClientError::Unreachable { failures } => (FailureCode::Unreachable, failures),
@@ -106,13 +126,16 @@ impl From<ClientError> for Failure {
             ClientError::Unknown { .. } => (FailureCode::OutcomeUnknown, Vec::new()),
             ClientError::Problem { code, .. } => (FailureCode::of_problem(&code), Vec::new()),
             ClientError::ConditionFailed { current, .. } => {
-                let failure = Failure::new(FailureCode::ConditionFailed, message);
-                return Failure { current: Some(current), ..failure };
+                let mut failure = Failure::new(FailureCode::ConditionFailed, message);
+                failure.current = Some(current);
+                return failure;
             }
             ClientError::Protocol { .. } => (FailureCode::Protocol, Vec::new()),
             ClientError::System(_) => (FailureCode::System, Vec::new()),
         };
-        Failure { endpoints, ..Failure::new(code, message) }
+        let mut failure = Failure::new(code, message).with_reason(reason);
+        failure.endpoints = endpoints;
+        failure
     }
 }
 

@@ -221,12 +221,13 @@ fn merge(nodes: &[(Status, Option<Explanation>)], first: Explanation) -> (Explan
     let Some(main) = explanations.clone().next() else { return (first, verdict) };
     let reasons = observations.problems();
     let informed = explanations.find(|explanation| !explanation.reasons.is_empty());
-    let summary = match (informed, &verdict.leader_id, reasons.first()) {
-        (Some(informed), ..) => informed.summary.clone(),
+    let (summary, headline) = match (informed, &verdict.leader_id, reasons.first()) {
+        (Some(informed), ..) => (informed.summary.clone(), informed.headline.clone()),
         (None, Some(leader), Some(reason)) => {
-            format!("{leader} leads, but there is a problem: {}", reason.detail)
+            let headline = format!("{leader} leads, but there is a problem");
+            (format!("{headline}: {}", reason.detail), Some(headline))
         }
-        (None, ..) => main.summary.clone(),
+        (None, ..) => (main.summary.clone(), None),
     };
-    (Explanation { ok: main.ok && verdict.has_quorum, summary, reasons }, verdict)
+    (Explanation { ok: main.ok && verdict.has_quorum, summary, headline, reasons }, verdict)
 }

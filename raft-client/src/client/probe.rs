@@ -19,6 +19,7 @@ pub struct Probe(Endpoint);
 
 /// Why a node did not respond.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct ProbeError {
     /// Whether the time ran out: the node may be running but hang. Otherwise nothing responded at that
     /// address.
@@ -27,6 +28,15 @@ pub struct ProbeError {
     pub status: Option<u16>,
     /// The reason.
     pub error: String,
+}
+
+impl ProbeError {
+    /// Creates the error of a request that got no usable response.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn without_status(timed_out: bool, error: String) -> ProbeError {
+        ProbeError { timed_out, status: None, error }
+    }
 }
 
 impl Probe {

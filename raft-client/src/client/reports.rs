@@ -6,7 +6,8 @@
 
 use std::collections::BTreeMap;
 
-use serde::{Deserialize, Serialize};
+use raft_common::api::protocol::previous_release;
+use serde::{Deserialize, Deserializer, Serialize};
 
 /// A node's view of itself and its cluster: `GET /api/status`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -68,6 +69,7 @@ pub struct Status {
     pub members: Vec<Member>,
     /// What is wrong, as seen by the node.
     #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[serde(deserialize_with = "completed_reasons")]
     pub problems: Vec<Reason>,
     /// On the leader, the progress of the other members.
     pub peers: BTreeMap<String, Peer>,
@@ -162,19 +164,44 @@ pub struct Peer {
 
 /// A diagnosis with advice: `GET /api/why`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
+#[serde(from = "SentExplanation")]
+#[non_exhaustive]
 pub struct Explanation {
     /// Whether the node has a leader and knows of no problem.
     pub ok: bool,
     /// A summary in one sentence.
     pub summary: String,
+    /// The beginning of the summary, if the rest quotes a problem.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub headline: Option<String>,
     /// The details, the most important first.
     pub reasons: Vec<Reason>,
+}
+
+/// An [`Explanation`] that may be from a node of 0.13.0.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct SentExplanation {
+    ok: bool,
+    summary: String,
+    headline: Option<String>,
+    reasons: Vec<Reason>,
+}
+
+impl From<SentExplanation> for Explanation {
+    fn from(SentExplanation { ok, summary, mut headline, mut reasons }: SentExplanation) -> Explanation {
+        if reasons.first().is_some_and(Reason::is_from_previous_release) {
+            headline = previous_release::headline_of(&summary).map(str::to_owned);
+        }
+        reasons.iter_mut().for_each(Reason::complete);
+        Explanation { ok, summary, headline, reasons }
+    }
 }
 
 /// One problem.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
+#[non_exhaustive]
 pub struct Reason {
     /// A stable name for programs.
     pub code: String,
@@ -184,6 +211,50 @@ pub struct Reason {
     pub node_id: Option<String>,
     /// What the operator can do.
     pub advice: String,
+    /// The detail without the quoted error.
+    pub subject: String,
+    /// The error or SQL of an object with which the detail ends. Tokens with prefixes do not get it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub quoted_error: Option<String>,
+    /// If the subject begins with words for the reporting node, the rest of it. It can follow the node's id.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub predicate: Option<String>,
+    /// For `peer_unreachable`: whether a server at the peer's address has refused the connection.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_refused: bool,
+}
+
+impl Reason {
+    /// Replaces the subject, also in the detail.
+    pub(super) fn set_subject(&mut self, subject: String) {
+        self.detail = match &self.quoted_error {
+            Some(error) => format!("{subject}: {error}"),
+            None => subject.clone(),
+        };
+        self.subject = subject;
+        self.predicate = None;
+    }
+
+    fn is_from_previous_release(&self) -> bool {
+        self.subject.is_empty()
+    }
+
+    /// Fills in the fields that a node of 0.13.0 does not send.
+    fn complete(&mut self) {
+        if self.is_from_previous_release() {
+            let (subject, quoted_error) = previous_release::split_detail(&self.code, &self.detail);
+            self.subject = subject.to_owned();
+            self.quoted_error = quoted_error.map(str::to_owned);
+            self.predicate = previous_release::predicate_of(subject).map(str::to_owned);
+            self.is_refused = previous_release::is_refused(&self.advice);
+        }
+    }
+}
+
+fn completed_reasons<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Reason>, D::Error> {
+    let mut reasons = Vec::deserialize(deserializer)?;
+    reasons.iter_mut().for_each(Reason::complete);
+    Ok(reasons)
 }
 
 /// A node that can serve requests: `GET /health`.

@@ -46,8 +46,6 @@ pub(super) struct RetryState {
     pub(super) send_lock: tokio::sync::Mutex<()>,
     /// Whether an endpoint has stalled since the last attempt began.
     is_stalled: AtomicBool,
-    /// Whether a node rejected the call with the reason `store_full`, for which [`ClientError`] has no field.
-    pub(super) is_store_full: AtomicBool,
     log: Mutex<AttemptLog>,
 }
 
@@ -114,7 +112,6 @@ impl RetryState {
             in_flight: AtomicUsize::new(0),
             send_lock: tokio::sync::Mutex::default(),
             is_stalled: AtomicBool::new(false),
-            is_store_full: AtomicBool::new(false),
             log: Mutex::new(AttemptLog { endpoints: attempts, ..AttemptLog::default() }),
         }
     }
@@ -267,7 +264,7 @@ impl RetryState {
                 None if attempts.waiting > 0 => "no response".to_owned(),
                 None => continue,
             };
-            failures.push(EndpointFailure { endpoint: endpoint.address.clone(), error });
+            failures.push(EndpointFailure::new(&endpoint.address, error));
         }
         match log.rejection.clone() {
             _ if maybe_happened => ClientError::Timeout { maybe_happened, failures },

@@ -1,12 +1,12 @@
 //! Sends a write under its number in the client's session, and opens the session.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
 use hyper::Method;
 use raft_common::api::http::ApiResponse;
+use raft_common::failure::FailureReason;
 use raft_common::session::{OPEN_SESSION_TIMEOUT, SequenceGuard};
 use raft_fork::sync::Mutex;
 use serde_json::json;
@@ -16,7 +16,7 @@ use super::api_request::{ApiRequest, Idempotency};
 use super::connection::JSON;
 use super::failover::CallOutcome;
 use super::retry_state::RetryState;
-use super::{Client, ClientError, wire};
+use super::{Client, ClientError};
 
 /// How often a write starts again with a new session, because the cluster does not know the old one.
 const MAX_SESSIONS_PER_WRITE: usize = 3;
@@ -28,15 +28,6 @@ const OPEN_SESSION_GRACE: Duration = Duration::from_millis(20);
 pub(super) type SessionAttempts = Arc<Mutex<Option<Arc<RetryState>>>>;
 
 impl Client {
-    /// Sends the body of `POST /api/txn`. Also returns whether it was rejected because the store is full,
-    /// which no error distinguishes from a request that is too large.
-    #[doc(hidden)]
-    pub async fn transact_json(&self, body: Bytes) -> (Result<(), ClientError>, bool) {
-        let retry = self.retry_state();
-        let result = self.write(&retry, Method::POST, "/api/txn".to_owned(), JSON, body).await;
-        (result.and_then(wire::text).map(drop), retry.is_store_full.load(Ordering::Relaxed))
-    }
-
     pub(super) async fn write(
         &self,
         retry: &RetryState,
@@ -65,11 +56,8 @@ impl Client {
                 CallOutcome::SessionExpired => self.shared.sessions.forget(&sequence),
             }
         }
-        Err(ClientError::Problem {
-            code: "conflict".to_owned(),
-            status: 409,
-            detail: "the cluster forgets this client's session as soon as it is opened".to_owned(),
-        })
+        let detail = "the cluster forgets this client's session as soon as it is opened".to_owned();
+        Err(ClientError::problem(409, "conflict", Some(FailureReason::SessionExpired), detail))
     }
 
     async fn await_session(&self, retry: &RetryState) -> Result<SequenceGuard, ClientError> {

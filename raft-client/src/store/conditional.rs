@@ -121,8 +121,9 @@ impl Store {
             _ if response.lock_lost => Err(lock_lost_failure()),
             Some(OperationResult::Got(page)) => {
                 let message = "the condition does not hold: see the current state of the key";
-                let current = Some(row_or_null(page.items.first()));
-                Err(Failure { current, ..Failure::new(FailureCode::ConditionFailed, message) })
+                let mut failure = Failure::new(FailureCode::ConditionFailed, message);
+                failure.current = Some(row_or_null(page.items.first()));
+                Err(failure)
             }
             _ => Err(unexpected_result()),
         }

@@ -5,6 +5,7 @@ pub mod characters;
 pub mod in_flight;
 pub mod secrets;
 pub mod setting_file;
+pub mod setting_names;
 pub mod setting_text;
 pub mod single_flight;
 #[cfg(any(test, feature = "testing"))]

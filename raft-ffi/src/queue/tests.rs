@@ -14,7 +14,8 @@ use super::*;
 const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 fn node() -> Arc<Node> {
-    let config = Config { request_timeout: TEST_TIMEOUT, ..Config::for_tests("solo".parse().unwrap()) };
+    let mut config = Config::for_tests("solo".parse().unwrap());
+    config.request_timeout = TEST_TIMEOUT;
     Arc::new(NodeBuilder::new(config).start_blocking(Machine::store(), Call::default()).unwrap())
 }
 
@@ -167,10 +168,11 @@ fn a_watch_that_begins_without_a_leader_waits_for_one() {
     let dir = tempfile::tempdir().unwrap();
     let (a, _reservation) = reserve_port();
     let (b, _reservation) = reserve_port();
-    let mut configs = [("a", a), ("b", b)].map(|(id, port)| Config {
-        peers: parse_peers(&format!("a=127.0.0.1:{a},b=127.0.0.1:{b}")).unwrap(),
-        storage: Storage::Directory(dir.path().join(id)),
-        ..Config::new(id.parse().unwrap(), port)
+    let mut configs = [("a", a), ("b", b)].map(|(id, port)| {
+        let mut config = Config::new(id.parse().unwrap(), port);
+        config.peers = parse_peers(&format!("a=127.0.0.1:{a},b=127.0.0.1:{b}")).unwrap();
+        config.storage = Storage::Directory(dir.path().join(id));
+        config
     });
     configs[0].request_timeout = Duration::from_millis(300);
     let node = Arc::new(

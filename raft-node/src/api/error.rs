@@ -2,7 +2,8 @@
 
 use std::fmt::{self, Display};
 
-use raft_common::api::protocol::ErrorCause;
+use raft_client::FailureReason;
+use raft_common::api::protocol::previous_release::{FUTURE_REVISION, PROMOTION_HELD};
 use raft_common::network::tls::TlsError;
 use raft_common::system::secrets::shown_path;
 use raft_core::kv::{KeyValue, Refusal};
@@ -11,18 +12,21 @@ use raft_core::replica::TaskRefused;
 use raft_core::types::{LogIndex, NodeId};
 
 use crate::settings::config::ConfigError;
-use crate::settings::with_setting_names;
 
 const NODE_FAILED: &str = "this node has stopped working";
 
 /// Why a request failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
 pub enum RequestError {
     /// No leader was known until the deadline. The request had no effect.
-    #[error("{}{reason}", if .reason.contains(" has no leader: ") { "" } else { "no leader: " })]
+    #[error("{reason}")]
+    #[non_exhaustive]
     NoLeader {
-        /// The reason, as far as this node knows it.
+        /// The message, with the reason as far as this node knows it.
         reason: String,
+        /// See [`RequestError::reason`].
+        cause: Option<FailureReason>,
     },
     /// The deadline passed, or the leader changed, after a write was sent. The write may have happened, or
     /// may still happen.
@@ -101,7 +105,7 @@ pub enum RequestError {
     Declined(#[from] TaskRefused),
     /// The only voter runs as a single node. The member is a learner, and gets its vote once that node has
     /// restarted with other settings.
-    #[error("{}. {reason}", ErrorCause::PromotionHeld)]
+    #[error("{PROMOTION_HELD}. {reason}")]
     PromotionHeld {
         /// Which restart is needed.
         reason: String,
@@ -149,11 +153,25 @@ pub enum RequestError {
         /// The oldest revision that it knows.
         oldest: LogIndex,
     },
+    /// A watch was to begin at a revision that the cluster has not reached.
+    #[error(
+        "{FUTURE_REVISION} {since} yet: the log has reached {reached}. If the cluster was recovered without \
+         its last writes, read the keys again, and watch them since the revision of that answer"
+    )]
+    FutureRevision {
+        /// The requested revision.
+        since: LogIndex,
+        /// The latest revision.
+        reached: LogIndex,
+    },
     /// Callers need an access token, and this one has none that is valid. The request had no effect.
     #[error("{reason}")]
+    #[non_exhaustive]
     Unauthorized {
         /// What is missing.
         reason: String,
+        /// See [`RequestError::reason`].
+        cause: Option<FailureReason>,
     },
     /// The caller's access token does not allow the request. It had no effect.
     #[error("{reason}")]
@@ -176,6 +194,11 @@ pub enum RequestError {
 }
 
 impl RequestError {
+    /// `NoLeader`, for a request that this node could not serve for another cause than an election.
+    pub(crate) fn no_leader(why: impl Display) -> RequestError {
+        RequestError::NoLeader { reason: format!("no leader: {why}"), cause: None }
+    }
+
     /// `Failed`, if the whole node has failed.
     pub(crate) fn node_failed(cause: impl Display) -> RequestError {
         RequestError::Failed { reason: format!("{NODE_FAILED}: {cause}") }
@@ -189,6 +212,7 @@ impl RequestError {
 
 /// Why a node did not start. Each message is one line and says what to do.
 #[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
 pub enum StartError {
     /// The configuration is invalid.
     Config(ConfigError),
@@ -211,29 +235,49 @@ pub enum StartError {
         reason: String,
     },
     /// The data directory cannot be used.
-    DataDirectory(String),
+    DataDirectory(DataDirectoryError),
     /// The log is corrupt.
     Damaged(String),
     /// The operating system refused a thread or another resource.
     System(#[from] std::io::Error),
 }
 
-impl Display for StartError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&with_setting_names(&match self {
-            StartError::Config(error) => error.to_string(),
-            StartError::Tls(error) => error.to_string(),
-            StartError::TokenFile { file, reason } => format!("the token file {} {reason}", shown_path(file)),
-            StartError::Machine(text) | StartError::DataDirectory(text) | StartError::Damaged(text) => {
-                text.clone()
-            }
-            StartError::Listen { address, reason } => format!("cannot listen on {address}: {reason}"),
-            StartError::System(error) => format!("cannot start: {error}"),
-        }))
+/// Why a data directory cannot be used.
+#[derive(Debug, thiserror::Error)]
+#[error("{message}")]
+pub struct DataDirectoryError {
+    pub(crate) message: String,
+    pub(crate) reason: Option<FailureReason>,
+}
+
+impl StartError {
+    /// Returns what distinguishes this error from others with the same code.
+    #[must_use]
+    pub fn reason(&self) -> Option<FailureReason> {
+        match self {
+            StartError::DataDirectory(error) => error.reason,
+            _ => None,
+        }
     }
 }
 
-// `#[from]` would make these errors the source, so that reports repeat their message with flags.
+impl Display for StartError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            StartError::Config(error) => error.fmt(f),
+            StartError::Tls(error) => error.fmt(f),
+            StartError::TokenFile { file, reason } => {
+                write!(f, "the token file {} {reason}", shown_path(file))
+            }
+            StartError::Machine(text) | StartError::Damaged(text) => f.write_str(text),
+            StartError::DataDirectory(error) => error.fmt(f),
+            StartError::Listen { address, reason } => write!(f, "cannot listen on {address}: {reason}"),
+            StartError::System(error) => write!(f, "cannot start: {error}"),
+        }
+    }
+}
+
+// `#[from]` would make these errors the source, so that reports repeat their message.
 impl From<ConfigError> for StartError {
     fn from(error: ConfigError) -> StartError {
         StartError::Config(error)

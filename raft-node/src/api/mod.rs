@@ -4,6 +4,7 @@
 pub(crate) mod disconnect;
 pub(crate) mod error;
 pub(crate) mod error_class;
+pub(crate) mod explanation;
 pub(crate) mod metrics;
 pub(crate) mod readiness;
 
@@ -17,6 +18,7 @@ use serde::Serialize;
 use utoipa::ToSchema;
 use utoipa::openapi::Ref;
 
+pub use explanation::{Explanation, Reason};
 pub use raft_client::value;
 pub use raft_common::api::{Deleted, Leadership, Request, WatchRequest, Written};
 pub use raft_core::access::{TokenRole, Tokens};
@@ -300,53 +302,6 @@ pub struct PeerStatus {
     /// The snapshot that is being sent, and how much of it the member has on disk, for metrics.
     #[serde(skip)]
     pub snapshot: Option<SnapshotPart>,
-}
-
-/// What is wrong, and what the operator can do: `GET /api/why`.
-#[derive(Clone, Debug, Serialize, ToSchema)]
-pub struct Explanation {
-    /// Whether this node has a leader, has not failed, votes if it is to vote, and is in the cluster that it
-    /// was started for.
-    pub ok: bool,
-    /// A summary in one sentence.
-    pub summary: String,
-    /// The reasons, most important first.
-    pub reasons: Vec<Reason>,
-}
-
-/// One thing that is wrong.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
-pub struct Reason {
-    /// A stable code for programs: `peer_unreachable`, `peer_silent`, `vote_refused`, `votes_late`, `wiped`,
-    /// `not_admitted`, `not_added`, `removed`, `failed`, `stopping`, `disk_hung`, `disk_full`, `diverged`,
-    /// `peer_diverged`, `unwelcome`, `lagging`, `majority_lost`, `went_back`, `peer_went_back`, `duplicate`,
-    /// `mixed_releases`, `catching_up`, `disk_slow`, `writes_slow`, `link_slow`,
-    /// `snapshot_failed`, `near_limit`, `slow_command`, `replica_replaced`, `not_replicated`,
-    /// `separate_cluster`, `certificate`, `certificate_expires`, `copies_differ`, `machine_hung`,
-    /// `object_failed`, `upgrade_failed`, `store_waits`, `object_unused`, `data_gone`, `forked`,
-    /// `peer_forked`, `alone_with_join`, `results_overruled`, `code_differs`, `unreachable_by_peers`,
-    /// `migration_interrupted`, `awaiting_peers`, `started_as_single` …
-    pub code: &'static str,
-    /// What is wrong.
-    pub detail: String,
-    /// The member that it concerns.
-    #[schema(value_type = Option<String>, required)]
-    pub node_id: Option<NodeId>,
-    /// What the operator can do.
-    pub advice: String,
-}
-
-impl Reason {
-    /// Returns a reason that concerns one member.
-    pub(crate) fn about(
-        member: &NodeId,
-        code: &'static str,
-        detail: String,
-        advice: impl Into<String>,
-    ) -> Reason {
-        let [detail, advice] = [detail, advice.into()].map(|text| crate::log_line::escape_controls(&text));
-        Reason { code, detail, node_id: Some(member.clone()), advice }
-    }
 }
 
 /// The answer to AppendEntries over HTTP.

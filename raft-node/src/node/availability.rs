@@ -7,12 +7,12 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use raft_client::FailureReason;
 use raft_core::consensus::{AdmissionState, Consensus, Removed};
 use raft_core::replica::Replica;
 use raft_core::types::{LogIndex, NodeId};
 
 use super::{Consistency, Node, ReadOptions, RequestError};
-use crate::api::error_class::HAS_CONFLICTING_DATA;
 
 /// How long a stale read waits for a node that is not admitted.
 const STALE_READ_TIMEOUT: Duration = Duration::from_secs(1);
@@ -98,12 +98,15 @@ impl Unavailable {
             Unavailable::SeparateCluster => {
                 "is in a separate cluster from its peers: see raft-server client why"
             }
-            Unavailable::ConflictingData => HAS_CONFLICTING_DATA,
+            Unavailable::ConflictingData => {
+                "and one of its peers have the data of separate clusters: see raft-server client why"
+            }
             Unavailable::NotAdmitted => "has yet to receive the cluster's data: ask another member",
             Unavailable::Starting => "is applying its log after a restart: ask another member",
             Unavailable::DirectoryGone => "has lost its data directory: ask another member",
         };
-        RequestError::NoLeader { reason: format!("{} {state}", node.config().node_id) }
+        let cause = (self == Unavailable::ConflictingData).then_some(FailureReason::ConflictingData);
+        RequestError::NoLeader { reason: format!("no leader: {} {state}", node.config().node_id), cause }
     }
 }
 

@@ -3,7 +3,8 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use raft_common::api::protocol::ErrorCause;
+use raft_client::FailureReason;
+use raft_common::system::setting_names::SettingNames;
 use raft_core::types::{ClusterId, NodeId};
 use raft_fork::sync::Mutex;
 use tokio::sync::watch;
@@ -11,7 +12,6 @@ use tokio::sync::watch;
 use super::{Explanation, Input, Node, Reason};
 use crate::client::{Client, ClientConfig, ClientError, Member, NewMember, Status};
 use crate::settings::config::Config;
-use crate::settings::with_setting_names;
 
 /// The timeout for one request. The response comes once this node has caught up and can vote.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
@@ -145,12 +145,13 @@ async fn detect_other_cluster(node: &Node, own: ClusterId) -> Option<String> {
         match others.first() {
             Some((endpoint, _, theirs)) if same.is_empty() && began.elapsed() >= max_wait => {
                 let data = config.storage.directory().map_or("memory".into(), Path::to_string_lossy);
+                let join = config.setting_names.join;
                 return Some(format!(
-                    "the data in {data} belongs to cluster {own}, which has no leader, but --join names \
-                     cluster {theirs}, at {endpoint}. Check which of the two has the data that you want. \
-                     To keep this data, start without --join, and start its other members. To \
-                     join the cluster at {endpoint} instead, move {data} away and start again: the node \
-                     gets its data from there"
+                    "the data in {data} belongs to cluster {own}, which has no leader, but {join} names \
+                     cluster {theirs}, at {endpoint}. Check which of the two has the data that you want. To \
+                     keep this data, start without {join}, and start its other members. To join the cluster \
+                     at {endpoint} instead, move {data} away and start again: the node gets its data from \
+                     there"
                 ));
             }
             _ => {}
@@ -186,14 +187,12 @@ async fn request_until_added(node: Node) {
     while members.borrow_and_update().configuration_index.0 == 0 {
         let pause = match request_membership(&node, &client, &wanted).await {
             Ok(()) => return tracing::info!(address = wanted.address, "the cluster has added this node"),
-            Err(ClientError::Problem { detail, .. })
-                if ErrorCause::of(&detail) == Some(ErrorCause::PromotionHeld) =>
-            {
+            Err(error) if error.reason() == Some(FailureReason::StartedAsSingle) => {
                 tracing::info!(address = wanted.address, "the cluster has added this node as a learner");
                 JOIN_TIMEOUT
             }
             Err(error) => {
-                let error = with_setting_names(&refusal(&client, &wanted, &error).await);
+                let error = refusal(&client, &wanted, &error, config.setting_names).await;
                 if error != last_error {
                     tracing::warn!(error, "the cluster has not added this node yet");
                     *node.shared.join_state.refusal.lock() = Some(error.clone());
@@ -222,7 +221,7 @@ async fn request_membership(node: &Node, all: &Client, wanted: &NewMember) -> Re
     } else {
         client(node, endpoints, JOIN_TIMEOUT)?
     };
-    match &node.options().replace {
+    match &node.config().replace {
         Some(old) => replace(node, &client, wanted, old.as_str()).await,
         None => client.add_member(wanted).await.map(drop),
     }
@@ -235,8 +234,9 @@ async fn replace(node: &Node, cluster: &Client, wanted: &NewMember, old: &str) -
     let is_added = member(&wanted.node_id).is_some_and(|own| own.address == wanted.address);
     if let Some(Member { address, .. }) = member(old).filter(|_| !is_added) {
         if is_running(node, &members, old).await? {
+            let replace = node.config().setting_names.replace;
             return Err(ClientError::InvalidInput(format!(
-                "--replace names {old}, which still runs at {address}. Stop it, or correct the name"
+                "{replace} names {old}, which still runs at {address}. Stop it, or correct the name"
             )));
         }
         if old == wanted.node_id {
@@ -255,8 +255,9 @@ async fn is_running(node: &Node, members: &[Member], id: &str) -> Result<bool, C
     let endpoints = addresses.filter(|address| !address.is_empty()).collect();
     let cluster = client(node, endpoints, PROBE_TIMEOUT)?.cluster_status().await;
     cluster.observations().is_member_running(id).ok_or_else(|| {
+        let replace = node.config().setting_names.replace;
         ClientError::InvalidInput(format!(
-            "--replace cannot ask the leader whether {id} still runs, because no leader responds. Check that \
+            "{replace} cannot ask the leader whether {id} still runs, because no leader responds. Check that \
              this host reaches all running members"
         ))
     })
@@ -264,12 +265,14 @@ async fn is_running(node: &Node, members: &[Member], id: &str) -> Result<bool, C
 
 /// Describes why the cluster did not add this node. A member may have its name: a host that this one
 /// replaces, or one that still runs.
-async fn refusal(client: &Client, wanted: &NewMember, error: &ClientError) -> String {
+async fn refusal(client: &Client, wanted: &NewMember, error: &ClientError, names: &SettingNames) -> String {
+    let SettingNames { tls_ca, tls_cert, tls_key, replace, .. } = names;
     let members = match error {
-        ClientError::Problem { detail, .. } if ErrorCause::of(detail) == Some(ErrorCause::TlsRequired) => {
-            return "the cluster speaks TLS only: start this node with a certificate from the cluster's CA \
-                    (see --tls-ca, --tls-cert and --tls-key)"
-                .to_owned();
+        ClientError::Problem { reason: Some(FailureReason::TlsRequired), .. } => {
+            return format!(
+                "the cluster speaks TLS only: start this node with a certificate from the cluster's CA (see \
+                 {tls_ca}, {tls_cert} and {tls_key})"
+            );
         }
         ClientError::Problem { status: 409, .. } => client.members().await.ok(),
         _ => None,
@@ -279,7 +282,7 @@ async fn refusal(client: &Client, wanted: &NewMember, error: &ClientError) -> St
     let Some(Member { node_id, address, .. }) = namesake else { return error.to_string() };
     format!(
         "{node_id} is a member already, at {address}. Give this node a name of its own. If that host is \
-         permanently lost, also give it --replace {node_id}"
+         permanently lost, also give it {replace} {node_id}"
     )
 }
 

@@ -9,7 +9,6 @@ use raft_platform::net::command_to_find_listener;
 use super::listen_address;
 use super::port_owner::{describe_other_node, describe_related_process};
 use crate::api::error::StartError;
-use crate::settings::ServerOptions;
 use crate::settings::config::{Config, parse_host, split_address};
 
 /// The sockets on which a node listens.
@@ -25,7 +24,6 @@ impl Listeners<TcpListener> {
     pub(super) fn open(
         early: Option<TcpListener>,
         config: &Config,
-        options: &ServerOptions,
     ) -> Result<(Self, SocketAddr), StartError> {
         let data_dir = config.storage.directory();
         let main = early.map_or_else(|| listen_for(parse_host(&config.host)?, config.port, data_dir), Ok)?;
@@ -34,9 +32,9 @@ impl Listeners<TcpListener> {
             let (host, port) = split_address(address)?;
             listen(host, port)
         };
-        let additional = options.additional_addresses.iter().map(listen_at);
+        let additional = config.additional_addresses.iter().map(listen_at);
         let main = std::iter::once(Ok(main)).chain(additional).collect::<Result<_, _>>()?;
-        let metrics = options.metrics_address.as_ref().map(listen_at).transpose()?;
+        let metrics = config.metrics_address.as_ref().map(listen_at).transpose()?;
         Ok((Listeners { main, metrics }, listens_on))
     }
 

@@ -41,6 +41,7 @@ impl Node {
             }
         }
         let own = &config.node_id;
+        let join = config.setting_names.join;
         Err(match recorded {
             Some(address) => format!(
                 "the caller's certificate does not cover the host of {from}, at {address}: add that host to \
@@ -49,7 +50,7 @@ impl Node {
             None => format!(
                 "{from} is not a member of the cluster of {own}. If {from} was removed, or {own} was \
                  restored or recovered without it, stop {from}, move its data directory away, and start it \
-                 with --join"
+                 with {join}"
             ),
         })
     }

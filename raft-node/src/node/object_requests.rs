@@ -4,6 +4,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use raft_client::{FailureCode, FailureReason};
 use raft_core::access::TokenRole;
 use raft_core::parts::{Address, is_unknown};
 use raft_core::replica::Outcome;
@@ -295,7 +296,7 @@ impl Node {
         lacks: &str,
         budget: TimeBudget,
     ) -> Result<Result<(), String>, RequestError> {
-        let not_sent = || RequestError::NoLeader { reason: NOT_SENT.to_owned() };
+        let not_sent = || RequestError::no_leader(NOT_SENT);
         // This node may be behind.
         match self.catch_up(ReadOptions { timeout: Some(budget.left()), ..ReadOptions::default() }).await {
             // Clients would take a timeout for that of a command that was sent.
@@ -439,6 +440,14 @@ impl Node {
         }
     }
 
+    /// Returns the reason of a call that failed with this code, if its object is halted. It tells the caller
+    /// whether to wait for this node.
+    pub(crate) fn halted_object_reason(&self, on: Option<&str>, code: FailureCode) -> Option<FailureReason> {
+        self.object(on).ok().filter(|object| code == FailureCode::Failed && object.has_failed())?;
+        let is_healing = self.objects().expects_healing();
+        Some(if is_healing { FailureReason::ObjectHealing } else { FailureReason::ObjectHalted })
+    }
+
     /// Explains why the event loop does not respond.
     pub(super) fn explain_unresponsive(&self, failure: Option<&str>) -> Explanation {
         explain::of_unresponsive(&self.config().node_id, failure, self.objects())
@@ -525,7 +534,7 @@ fn halt_reason(object: &RunningObject, reason: &str) -> String {
 /// Returns the error for a command of an object that the cluster does not run yet.
 fn not_in_use(object: &RunningObject, obstacle: &str) -> RequestError {
     if object.address.is_default() {
-        return RequestError::NoLeader { reason: NOT_SENT.to_owned() };
+        return RequestError::no_leader(NOT_SENT);
     }
     let running = format!("{} only once all members have it: {obstacle}", object.name());
     RequestError::OtherStateMachine { running, wanted: "a new object" }

@@ -3,13 +3,14 @@
 
 use std::time::Duration;
 
+use raft_common::system::setting_names::SettingNames;
 use raft_common::system::setting_text::{trim_setting, variable};
 use tokio::time::sleep;
 
 use super::{Node, ReadOptions};
 use crate::log_targets::VISIBLE_WARNING_SPAN;
 use crate::settings::config::TlsMode;
-use crate::settings::{has_flags, switch, with_setting_names};
+use crate::settings::switch;
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -24,19 +25,21 @@ impl Node {
             return None;
         }
         let value = |name| trim_setting(&variable(name).unwrap_or_default().to_string_lossy()).to_owned();
-        let cause = if !has_flags() && access.token_file.is_none() && !value("RAFT_TOKEN_FILE").is_empty() {
+        let is_embedded = *self.config().setting_names != SettingNames::FLAGS;
+        let cause = if is_embedded && access.token_file.is_none() && !value("RAFT_TOKEN_FILE").is_empty() {
             "an embedded node does not read RAFT_TOKEN_FILE"
-        } else if !has_flags() && !tls.client_auth && switch(&value("RAFT_TLS_CLIENT_AUTH")) == Ok(true) {
+        } else if is_embedded && !tls.client_auth && switch(&value("RAFT_TLS_CLIENT_AUTH")) == Ok(true) {
             "an embedded node does not read RAFT_TLS_CLIENT_AUTH"
         } else if tls.mode != TlsMode::Off && !address.ip().to_canonical().is_loopback() {
             "TLS alone does not authenticate clients"
         } else {
             return None;
         };
-        Some(with_setting_names(&format!(
+        let SettingNames { token_file, tls_client_auth, .. } = self.config().setting_names;
+        Some(format!(
             "anyone who can reach {address} can read and write all data, because {cause}. To protect this \
-             node, give --token-file, or --tls-client-auth with certificates; the mode optional is not enough"
-        )))
+             node, give {token_file}, or {tls_client_auth} with certificates; the mode optional is not enough"
+        ))
     }
 
     /// Logs the warning once this node has caught up, because the replicated state may require tokens.

@@ -2,13 +2,15 @@
 
 use std::time::Duration;
 
-use raft_common::api::protocol::PEER_REFUSES;
+use raft_common::api::protocol::previous_release::PEER_REFUSES;
+use raft_common::system::setting_names::SettingNames;
 use raft_core::consensus::{Consensus, MemberRole};
 use raft_core::replica::Role;
 use raft_core::types::{NodeId, Time};
 
 use super::quorum_loss::RECOVER_ADVICE;
 use super::{Reason, members};
+use crate::api::explanation::Detail;
 use crate::node::transport::{ConnectFailureKind, LinkStates};
 use crate::settings::config::{Config, is_loopback, split_address};
 
@@ -51,12 +53,17 @@ pub(super) fn unreachable(
     // Only a quorum can replace a member.
     let can_replace = consensus.configuration().has_majority(is_there) || consensus.leader().is_some();
     let is_remote = split_address(&address).is_ok_and(|(host, _)| !is_loopback(host));
-    let running =
-        if is_remote { "is running with a --host that includes this address" } else { "is running" };
-    let flag = if config.peers.contains_key(peer) { "the same --peers" } else { "--join" };
+    let SettingNames { host, peers, join, .. } = config.setting_names;
+    let running = if is_remote {
+        format!("is running with a {host} that includes this address")
+    } else {
+        "is running".to_owned()
+    };
+    let flag = if config.peers.contains_key(peer) { format!("the same {peers}") } else { join.to_string() };
     let advice = match state.obstacle {
         ConnectFailureKind::Duplicate => {
-            let detail = format!("This node's data directory is a copy of one that is in use: {error}");
+            let detail =
+                Detail::this_nodes(format!("data directory is a copy of one that is in use: {error}"));
             let advice = "Stop this process, which opens no more connections. To use it instead of the other \
                           one, stop that one and restart this one.";
             return Some(Reason::about(&config.node_id, "duplicate", detail, advice));
@@ -75,7 +82,7 @@ pub(super) fn unreachable(
              own, or remove it with raft-server client members remove {peer}."
         ),
         ConnectFailureKind::Refusal => {
-            format!("{PEER_REFUSES}: fix the problem that it reports, or the address of {peer} in --peers.")
+            format!("{PEER_REFUSES}: fix the problem that it reports, or the address of {peer} in {peers}.")
         }
         ConnectFailureKind::Tls => format!(
             "{PEER_REFUSES}. Either no member uses TLS, or all of them do, with valid certificates from the \
@@ -97,12 +104,14 @@ pub(super) fn unreachable(
              with raft-server client members replace {peer} NEW_NAME HOST:PORT."
         ),
         ConnectFailureKind::Network => format!(
-            "Check that {peer} {running}, that {address} is right in --peers, and that no firewall blocks \
+            "Check that {peer} {running}, that {address} is right in {peers}, and that no firewall blocks \
              it."
         ),
     };
     let detail = format!("{peer} cannot be reached at {address}: {error}");
-    Some(Reason::about(peer, "peer_unreachable", detail, advice))
+    let is_refused = matches!(state.obstacle, ConnectFailureKind::Refusal | ConnectFailureKind::Tls)
+        && consensus.superseded_process(peer).is_none();
+    Some(Reason { is_refused, ..Reason::about(peer, "peer_unreachable", detail, advice) })
 }
 
 /// Whether a server at a peer's address has refused the last connection. Starting the peer would not help.

@@ -103,5 +103,5 @@ pub(super) fn majority(consensus: &Consensus) -> Option<Reason> {
              lost, {RECOVER_ADVICE}."
         )
     };
-    Some(Reason { code: "majority_lost", detail, node_id: None, advice })
+    Some(Reason::new("majority_lost", detail, advice))
 }

@@ -4,11 +4,11 @@ use std::net::TcpListener;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use raft_common::network::tls::TlsContext;
+use raft_common::system::setting_names::SettingNames;
 use raft_common::system::{threads, unix_micros};
 use raft_core::consensus::{Configuration, Timing};
 use raft_core::parts;
@@ -33,8 +33,8 @@ use crate::node::access::Authenticator;
 use crate::node::inbox::Input;
 use crate::node::transport::{LinkStates, PeerConnections};
 use crate::node::watchers::Watchers;
+use crate::settings::NodeBuilder;
 use crate::settings::config::{Config, Storage};
-use crate::settings::{NodeBuilder, ServerOptions};
 
 /// How long a stopped node waits for tasks on other threads that cannot be cancelled, such as resolving a
 /// host name.
@@ -83,7 +83,7 @@ type BoxedTask = Pin<Box<dyn Future<Output = ()> + Send>>;
 impl Node {
     pub(crate) fn start_with_tasks(
         tasks: NodeTasks,
-        NodeBuilder { config, options, is_directory_in_use }: NodeBuilder,
+        NodeBuilder { config }: NodeBuilder,
         machines: MachineSet,
     ) -> Result<Node, StartError> {
         let callers_runtime = tokio::runtime::Handle::try_current();
@@ -95,7 +95,7 @@ impl Node {
                 let own = runtimes.objects.as_ref().unwrap_or(&runtimes.node);
                 let objects_runtime = callers_runtime.unwrap_or_else(|_| own.handle().clone());
                 let _context = objects_runtime.enter();
-                start_here(runtimes, tasks, config, &options, machines, &is_directory_in_use)
+                start_here(runtimes, tasks, config, machines)
             })
         })?;
         thread.join().unwrap_or_else(|panic| resume_unwind(panic))
@@ -103,15 +103,12 @@ impl Node {
 }
 
 /// Completes and checks the configuration. Returns the listener, if it took one to choose the port.
-fn complete(
-    config: &mut Config,
-    server: &ServerOptions,
-    machines: &MachineSet,
-) -> Result<Option<TcpListener>, StartError> {
+fn complete(config: &mut Config, machines: &MachineSet) -> Result<Option<TcpListener>, StartError> {
     let early = choose_port(config)?;
     config.validate()?;
-    if server.replace.is_some() && config.join.is_empty() {
-        let reason = "--replace needs --join, with the address of a member, instead of --peers";
+    if config.replace.is_some() && config.join.is_empty() {
+        let SettingNames { replace, join, peers, .. } = config.setting_names;
+        let reason = format!("{replace} needs {join}, with the address of a member, instead of {peers}");
         return Err(std::io::Error::new(std::io::ErrorKind::InvalidInput, reason).into());
     }
     machines.check().map_err(StartError::Machine)?;
@@ -124,19 +121,17 @@ fn start_here(
     runtimes: Runtimes,
     tasks: NodeTasks,
     mut config: Config,
-    server: &ServerOptions,
     machines: MachineSet,
-    is_directory_in_use: &AtomicBool,
 ) -> Result<Node, StartError> {
-    let early = complete(&mut config, server, &machines)?;
-    let tls_context = TlsContext::new(&config.tls, &config.node_id, &server.identity_rules(&config))?;
+    let early = complete(&mut config, &machines)?;
+    let tls_context = TlsContext::new(&config.tls, &config.node_id, &config.identity_rules())?;
     let authenticator = Authenticator::new(&config.access)?;
     // Other servers cannot know a port that the system has just chosen.
     let is_unknown = early.is_some() && config.advertise.is_none();
-    let (listeners, listens_on) = Listeners::open(early, &config, server)?;
-    let (stored, dir) = storage::open(&config, &machines, is_directory_in_use)?;
+    let (listeners, listens_on) = Listeners::open(early, &config)?;
+    let (stored, dir) = storage::open(&config, &machines)?;
     let origin = Instant::now();
-    let options = options_of(&config, server.supported_level(stored.level()), driver::elapsed(origin))?;
+    let options = options_of(&config, config.supported_level(stored.level()), driver::elapsed(origin))?;
     let (inbox_sender, inbox) = mpsc::channel(INBOX_CAPACITY);
     let (report, completions) = mpsc::unbounded_channel();
     let (machine, objects) = machines.build(machine_notifier(&inbox_sender))?;
@@ -145,7 +140,7 @@ fn start_here(
         config.record_mib = 0;
     }
     let links = LinkStates::at(stored.level(), options.level, Arc::clone(&objects));
-    let mut replica = replica_of(&config, server, is_unknown, stored, machine, options);
+    let mut replica = replica_of(&config, is_unknown, stored, machine, options);
     objects.resume(&mut replica, &config);
     let metrics = Arc::new(NodeMetrics::new(config.log_slow));
     let (disk, in_memory) = storage::disk_of(dir, &metrics, report)?;
@@ -164,7 +159,6 @@ fn start_here(
         is_catching_up: false.into(),
         watchers: Watchers::new(config.limits.watchers),
         config,
-        options: server.clone(),
         objects,
         listens_on,
         inbox: inbox_sender,
@@ -208,7 +202,6 @@ fn recovered_from(config: &Config, replica: &Replica) -> Option<raft_core::types
 /// unless its address `is_unknown` to them.
 fn replica_of(
     config: &Config,
-    server: &ServerOptions,
     is_unknown: bool,
     stored: RecoveredState,
     machine: parts::CompositeMachine,
@@ -228,7 +221,7 @@ fn replica_of(
     if config.is_standalone() {
         replica.set_standalone();
     }
-    if config.timing == Timing::default() && !server.fixed_timing {
+    if config.timing == Timing::default() && !config.fixed_timing {
         replica.enable_adaptive_timing();
     }
     if let Storage::Directory(_) = config.storage {

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use raft_common::system::setting_names::SettingNames;
 use raft_core::consensus::Timing;
 use raft_core::message::{DurableMessage, Message};
 use raft_core::types::{NodeId, Term, Time};
@@ -58,7 +59,11 @@ impl VoteLatencies {
 }
 
 /// Explains that there is no leader because votes arrive too late.
-pub(super) fn explain(late: &BTreeMap<&NodeId, Duration>, timing: &Timing) -> Option<Reason> {
+pub(super) fn explain(
+    late: &BTreeMap<&NodeId, Duration>,
+    timing: &Timing,
+    names: &SettingNames,
+) -> Option<Reason> {
     let (slowest, longest) = late.iter().max_by_key(|(_, took)| **took)?;
     let better = timing_for(*longest)?;
     let took: Vec<String> =
@@ -69,9 +74,15 @@ pub(super) fn explain(late: &BTreeMap<&NodeId, Duration>, timing: &Timing) -> Op
         timing.election_timeout_min.as_millis(),
         timing.election_timeout_max.as_millis()
     );
+    let SettingNames {
+        election_timeout_min: min,
+        election_timeout_max: max,
+        heartbeat_interval: heartbeat,
+        ..
+    } = names;
     let advice = format!(
-        "If the network between the nodes is that slow, start all of them with --election-timeout-min {} \
-         --election-timeout-max {} --heartbeat-interval {}. If it is not, look for a slow disk or an \
+        "If the network between the nodes is that slow, start all of them with {min} {} \
+         {max} {} {heartbeat} {}. If it is not, look for a slow disk or an \
          overloaded host.",
         better.election_timeout_min.as_millis(),
         better.election_timeout_max.as_millis(),

@@ -5,17 +5,19 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use raft_core::consensus::{InvalidTiming, Timing};
+use raft_common::network::tls::IdentityRules;
+use raft_common::system::setting_names::SettingNames;
+use raft_core::consensus::Timing;
 use raft_core::replica::SnapshotEvery;
-use raft_core::types::{InvalidNodeId, NodeId};
+use raft_core::types::{Level, NodeId};
 
 pub use crate::settings::access::{Access, AccessMode, AllowedOrigins};
+pub use crate::settings::config_error::ConfigError;
 use crate::settings::features;
 pub use crate::settings::limits::Limits;
 pub use raft_common::network::address::documented_cluster;
 use raft_common::network::address::{self, InvalidAddress, is_host_name, is_ipv6};
 pub use raft_common::network::tls::{Tls, TlsMode};
-use raft_common::system::secrets::without_secrets;
 
 /// The highest [`Config::max_value_bytes`].
 pub const MAX_VALUE_BYTES: usize = 8 << 20;
@@ -25,6 +27,9 @@ pub const MAX_RECORD_MIB: usize = 65_536;
 
 /// The highest [`Config::snapshot_mib`].
 pub const MAX_SNAPSHOT_MIB: usize = 65_536;
+
+/// The highest effective [`Config::max_txn_ops`].
+pub const MAX_TXN_OPS: usize = 65_536;
 
 /// Where a node keeps its log.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -47,8 +52,9 @@ impl Storage {
     }
 }
 
-/// The configuration of a node.
+/// The configuration of a node. Create it with [`Config::new`] or [`Config::single`], and set its fields.
 #[derive(Clone, Debug)]
+#[non_exhaustive]
 pub struct Config {
     /// This node's id.
     pub node_id: NodeId,
@@ -69,7 +75,7 @@ pub struct Config {
     /// Where the log is stored.
     pub storage: Storage,
     /// Election timeout and heartbeat interval. The default timeouts grow on slow links and overloaded hosts,
-    /// unless [`ServerOptions::fixed_timing`](crate::ServerOptions::fixed_timing) is set.
+    /// unless [`Config::fixed_timing`] is set.
     pub timing: Timing,
     /// The TLS settings. TLS is off by default.
     pub tls: Tls,
@@ -101,140 +107,33 @@ pub struct Config {
     pub limits: Limits,
     /// Requests, writes and disk syncs that take at least this long are logged. With zero, none are.
     pub log_slow: Duration,
-}
-
-/// Why a configuration is invalid. Each message says what to change.
-#[derive(Debug, thiserror::Error)]
-pub enum ConfigError {
-    /// The node id is invalid.
-    #[error(transparent)]
-    NodeId(#[from] InvalidNodeId),
-    /// A part of the peer list is not `ID=HOST:PORT`.
-    #[error(
-        "cannot read {:?} in the peer list: write it as node_0=127.0.0.1:12000,node_1=127.0.0.1:12001",
-        without_secrets(.part)
-    )]
-    PeerSyntax {
-        /// The part.
-        part: String,
-    },
-    /// An address is not `HOST:PORT`.
-    #[error("{}", InvalidAddress(.address.clone()))]
-    Address {
-        /// The address.
-        address: String,
-    },
-    /// The peer list contains an id twice.
-    #[error("{node_id} is in the peer list twice")]
-    DuplicatePeer {
-        /// The id.
-        node_id: NodeId,
-    },
-    /// The peer list contains an address twice.
-    #[error("{first} and {second} have the same address {address} in the peer list")]
-    DuplicateAddress {
-        /// The first member with the address.
-        first: NodeId,
-        /// The other member.
-        second: NodeId,
-        /// The address.
-        address: String,
-    },
-    /// The peer list does not contain this node.
-    #[error(
-        "{node_id} is not in the peer list ({known}): add {node_id}=HOST:PORT to --peers on every node, or \
-         start one of those listed. If the cluster runs already, give --join HOST:PORT instead of --peers. \
-         To run this node alone, give --single"
-    )]
-    NotAMember {
-        /// The node.
-        node_id: NodeId,
-        /// The ids in the list.
-        known: String,
-    },
-    /// A node that joins a cluster must not have a peer list.
-    #[error("give --join or --peers, not both: a node that joins a cluster learns the members from it")]
-    JoinAndPeers,
-    /// The others cannot reach the address on which the node listens, so they need to know another.
-    #[error(
-        "members on other hosts cannot reach this node at {host}: give the address at which they can with \
-         --host, or with --advertise HOST:PORT"
-    )]
-    NoAddressToJoinAt {
-        /// The address to listen on.
-        host: String,
-    },
-    /// The port to listen on is not the one in the peer list.
-    #[error(
-        "{node_id} was started on port {port}, but the peer list has it at {listed}: use the same port, \
-         correct --peers, or give --advertise {listed} if that address is forwarded here"
-    )]
-    PortMismatch {
-        /// The node.
-        node_id: NodeId,
-        /// The port to listen on.
-        port: u16,
-        /// The node's address in the list.
-        listed: String,
-    },
-    /// The timing is invalid.
-    #[error(transparent)]
-    Timing(#[from] InvalidTiming),
-    /// The address to listen on is not a host.
-    #[error(
-        "{host:?} is not an address to listen on: give an IP address or a name without a port, such as \
-         127.0.0.1"
-    )]
-    Host {
-        /// The given text.
-        host: String,
-    },
-    /// The address can be reached from other hosts without protection.
-    #[error(
-        "{host} opens this node to other machines. To protect it, give --token-file, or --tls-client-auth \
-         with certificates; TLS alone and the mode optional are not enough. To allow unauthenticated \
-         access, give --insecure"
-    )]
-    Exposed {
-        /// The address.
-        host: String,
-    },
-    /// A file for TLS is not given.
-    #[error("{missing} is missing: TLS needs --tls-cert, --tls-key and --tls-ca (see raft-server certs)")]
-    NoTlsFile {
-        /// The setting.
-        missing: &'static str,
-    },
-    /// The data directory begins with `~`, which only shells replace.
-    #[error(
-        "{} would be a directory called ~ here: give the data directory's path in full, or write ./~",
-        .path.display()
-    )]
-    Home {
-        /// The data directory.
-        path: PathBuf,
-    },
-    /// The program cannot record.
-    #[error(
-        "record_mib is {mib}, and this program has no recorder: build it with the feature `recorder` of \
-         raft-node, or leave record_mib at 0"
-    )]
-    NoRecorder {
-        /// The given size.
-        mib: usize,
-    },
-    /// A setting is out of bounds.
-    #[error("{name} is {given}: it must be from {min} to {max}")]
-    OutOfBounds {
-        /// The setting.
-        name: &'static str,
-        /// The given value.
-        given: usize,
-        /// The lowest allowed value.
-        min: usize,
-        /// The highest allowed value.
-        max: usize,
-    },
+    /// Whether a certificate that names no node proves a member, if it is valid for servers and covers the
+    /// host in the member's address. All members need the same setting.
+    pub tls_members_by_host: bool,
+    /// Whether a client without a token gets the permissions of the token that is named like the common name
+    /// in its certificate.
+    pub tls_common_name_auth: bool,
+    /// A `HOST:PORT` that serves only health checks and metrics, without TLS and tokens.
+    pub metrics_address: Option<String>,
+    /// Whether the election timeouts stay fixed even if [`Config::timing`] is the default. Any other timing
+    /// is always fixed.
+    pub fixed_timing: bool,
+    /// The highest cluster version that this node agrees to. While any member has a limit, older releases of
+    /// that version can open the cluster's data. It cannot lower the version.
+    pub max_cluster_version: Option<u32>,
+    /// The failed voter whose place this node takes when it joins. Needs [`Config::join`].
+    pub replace: Option<NodeId>,
+    /// The maximum number of operations in a transaction of the etcd API, instead of 128.
+    pub max_txn_ops: Option<usize>,
+    /// For `raft-server etcd`: each `HOST:PORT` serves the same as the node's own port.
+    #[doc(hidden)]
+    pub additional_addresses: Vec<String>,
+    /// For `raft-server etcd`: the certificate is only shown to clients, and the CA only verifies theirs.
+    #[doc(hidden)]
+    pub tls_without_peers: bool,
+    /// How messages name settings. `raft-server` has flags, and also reads the environment.
+    #[doc(hidden)]
+    pub setting_names: &'static SettingNames,
 }
 
 /// Parses `node_0=HOST:PORT,node_1=HOST:PORT,…`.
@@ -342,6 +241,16 @@ impl Config {
             history_mib: 64,
             limits: Limits::default(),
             log_slow: Duration::from_secs(1),
+            tls_members_by_host: false,
+            tls_common_name_auth: false,
+            metrics_address: None,
+            fixed_timing: false,
+            max_cluster_version: None,
+            replace: None,
+            max_txn_ops: None,
+            additional_addresses: Vec::new(),
+            tls_without_peers: false,
+            setting_names: &SettingNames::KEYS,
         }
     }
 
@@ -378,6 +287,28 @@ impl Config {
     pub fn for_tests(node_id: NodeId) -> Config {
         // The whole log is in memory, and a test has several nodes.
         Config { storage: Storage::Ephemeral, snapshot_mib: 16, ..Config::single(node_id, 0) }
+    }
+
+    /// The highest level that a node supports, if its data is at the level `stored`.
+    pub(crate) fn supported_level(&self, stored: Level) -> Level {
+        let limit = self.max_cluster_version.map_or(Level::LATEST, Level).min(Level::LATEST);
+        if stored > limit {
+            let setting = self.setting_names.max_cluster_version;
+            tracing::warn!("the cluster version is {stored} already: {setting} cannot lower it");
+        }
+        limit.max(stored)
+    }
+
+    pub(crate) fn identity_rules(&self) -> IdentityRules {
+        let address = self.advertised();
+        let own_host = split_address(&address).ok().map(|(host, _)| host.to_owned());
+        IdentityRules {
+            own_host,
+            by_host: self.tls_members_by_host,
+            by_common_name: self.tls_common_name_auth,
+            without_peers: self.tls_without_peers,
+            setting_names: self.setting_names,
+        }
     }
 
     /// Sets the port that the operating system has chosen.
@@ -437,8 +368,8 @@ impl Config {
             split_address(&self.advertised())?;
         }
         if self.tls.mode != TlsMode::Off {
-            let files =
-                [(&self.tls.cert, "--tls-cert"), (&self.tls.key, "--tls-key"), (&self.tls.ca, "--tls-ca")];
+            let SettingNames { tls_cert, tls_key, tls_ca, .. } = *self.setting_names;
+            let files = [(&self.tls.cert, tls_cert), (&self.tls.key, tls_key), (&self.tls.ca, tls_ca)];
             if let Some((_, missing)) = files.into_iter().find(|(file, _)| file.as_os_str().is_empty()) {
                 return Err(ConfigError::NoTlsFile { missing });
             }

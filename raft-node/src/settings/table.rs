@@ -8,11 +8,12 @@ use std::time::Duration;
 
 use raft_common::system::secrets::shown;
 
+use crate::settings::NodeBuilder;
+use crate::settings::config::MAX_TXN_OPS;
 use crate::settings::config::{
     Config, Storage, TlsMode, documented_cluster, is_unspecified, parse_addresses, parse_host, parse_peers,
     split_address,
 };
-use crate::settings::{NodeBuilder, ServerOptions};
 
 /// A setting.
 #[derive(Clone, Copy, Debug)]
@@ -27,8 +28,8 @@ pub struct Setting {
     node_help: &'static str,
     /// The help in `raft-server cluster`. `None` if only a single node can have the setting.
     cluster_help: Option<&'static str>,
-    /// Applies a setting that is in [`ServerOptions`], or affects them.
-    option: Option<OptionParser>,
+    /// Whether giving it turns adaptive timeouts off, even with its default value.
+    fixes_timing: bool,
 }
 
 /// The type of a setting's value, with the function that puts it into a [`Config`].
@@ -44,12 +45,11 @@ pub enum Kind {
     Path(fn(&mut Config, PathBuf)),
     /// A text. The function parses it, or says what is wrong.
     Text(Parser),
-    /// The setting is not in [`Config`]. It is in [`ServerOptions`], or belongs to the program `raft-server`.
+    /// The setting is not in [`Config`]. It belongs to the program `raft-server`.
     Program,
 }
 
 type Parser = fn(&mut Config, &str) -> Result<(), String>;
-type OptionParser = fn(&mut ServerOptions, &str) -> Result<(), String>;
 
 impl Setting {
     /// Returns the setting of a node with this key or name.
@@ -57,8 +57,7 @@ impl Setting {
     /// # Errors
     /// When there is none. The message lists the keys.
     pub fn named(name: &str) -> Result<&'static Setting, String> {
-        let of_nodes =
-            || SETTINGS.iter().filter(|it| it.option.is_some() || !matches!(it.kind, Kind::Program));
+        let of_nodes = || SETTINGS.iter().filter(|it| !matches!(it.kind, Kind::Program));
         of_nodes().find(|setting| setting.name == name || setting.key() == name).ok_or_else(|| {
             let keys: Vec<String> = of_nodes().map(Setting::key).collect();
             format!("a node has no setting {:?}; the settings are {}", shown(name), keys.join(", "))
@@ -83,16 +82,15 @@ impl Setting {
         if cluster { self.cluster_help } else { Some(self.node_help) }
     }
 
-    /// Parses a value as it is written for the flag, and applies it. [`Config::validate`] checks the bounds.
+    /// As [`Setting::set`], for the configuration in a builder.
     ///
     /// # Errors
     /// As [`Setting::set`].
     pub fn apply(&self, builder: &mut NodeBuilder, text: &str) -> Result<(), String> {
-        self.set(&mut builder.config, text)?;
-        self.set_option(&mut builder.options, text)
+        self.set(&mut builder.config, text)
     }
 
-    /// The part of [`Setting::apply`] that changes the [`Config`].
+    /// Parses a value as it is written for the flag, and applies it. [`Config::validate`] checks the bounds.
     ///
     /// # Errors
     /// Why the text is no such value. The message does not name the setting.
@@ -108,15 +106,8 @@ impl Setting {
             Kind::Text(set) => set(config, text)?,
             Kind::Program => {}
         }
+        config.fixed_timing |= self.fixes_timing;
         Ok(())
-    }
-
-    /// The part of [`Setting::apply`] that changes the [`ServerOptions`].
-    ///
-    /// # Errors
-    /// As [`Setting::set`].
-    pub fn set_option(&self, options: &mut ServerOptions, text: &str) -> Result<(), String> {
-        self.option.map_or(Ok(()), |set| set(options, text))
     }
 
     /// Gives help to a setting that `raft-server cluster` does not have.
@@ -205,23 +196,23 @@ pub const SETTINGS: &[Setting] = &[
     flag("tls-client-auth", |config, on| config.tls.client_auth = on).for_a_node(
         "Require a client certificate (mutual TLS)",
     ),
-    option("tls-members-by-host", None, set_members_by_host).for_a_node(
+    flag("tls-members-by-host", |config, on| config.tls_members_by_host = on).for_a_node(
         "Also accept a member's certificate that names no node, such as etcd's, if it is valid for servers \
          and covers the member's host",
     ),
-    option("tls-common-name-auth", None, set_common_name_auth).for_a_node(
+    flag("tls-common-name-auth", |config, on| config.tls_common_name_auth = on).for_a_node(
         "Give a client without a token the permissions of the token that is named like the common name (CN) \
          in its certificate",
     ),
-    option("metrics-address", Some("HOST:PORT"), set_metrics_address).for_a_node(
+    text("metrics-address", "HOST:PORT", set_metrics_address).for_a_node(
         "Also serve /health, /livez, /readyz and /metrics at this address, without TLS and tokens [default: \
          none]",
     ),
-    option("max-cluster-version", Some("N"), set_max_cluster_version).for_a_node(
+    text("max-cluster-version", "N", set_max_cluster_version).for_a_node(
         "Hold the cluster version at N or below, so that an upgrade can be rolled back; release 0.13.0 has \
          version 9, and 0.14.0 has version 10 [default: none]",
     ),
-    option("replace", Some("NODE_ID"), set_replace).for_a_node(
+    text("replace", "NODE_ID", set_replace).for_a_node(
         "With --join: take the place of this failed voter, which is removed [default: none]",
     ),
     path("token-file", "FILE", |config, path| config.access.token_file = Some(path)).for_a_node(
@@ -264,7 +255,7 @@ pub const SETTINGS: &[Setting] = &[
     number("max-watchers", |config| &mut config.limits.watchers).everywhere(
         "The maximum number of watchers [default: 10000]",
     ),
-    option("max-txn-ops", Some("N"), set_max_txn_ops).everywhere(
+    text("max-txn-ops", "N", set_max_txn_ops).everywhere(
         "The maximum number of operations in a transaction of the etcd API, at most 65536 [default: 128]",
     ),
     number("max-keys", |config| &mut config.limits.keys).everywhere(
@@ -314,11 +305,7 @@ pub const SETTINGS: &[Setting] = &[
 ];
 
 const fn row(name: &'static str, value: Option<&'static str>, kind: Kind) -> Setting {
-    Setting { name, value, kind, node_help: "", cluster_help: None, option: None }
-}
-
-const fn option(name: &'static str, value: Option<&'static str>, set: OptionParser) -> Setting {
-    Setting { option: Some(set), ..row(name, value, Kind::Program) }
+    Setting { name, value, kind, node_help: "", cluster_help: None, fixes_timing: false }
 }
 
 const fn number(name: &'static str, place: fn(&mut Config) -> &mut usize) -> Setting {
@@ -329,9 +316,8 @@ const fn time(name: &'static str, place: fn(&mut Config) -> &mut Duration) -> Se
     row(name, Some("MS"), Kind::Time(place))
 }
 
-/// A duration that turns adaptive timeouts off, even if it is given with its default value.
 const fn timing(name: &'static str, place: fn(&mut Config) -> &mut Duration) -> Setting {
-    Setting { option: Some(fix_timing), ..time(name, place) }
+    Setting { fixes_timing: true, ..time(name, place) }
 }
 
 const fn flag(name: &'static str, set: fn(&mut Config, bool)) -> Setting {
@@ -392,44 +378,30 @@ fn set_advertise(config: &mut Config, text: &str) -> Result<(), String> {
     Ok(())
 }
 
-fn set_members_by_host(options: &mut ServerOptions, text: &str) -> Result<(), String> {
-    switch(text).map(|on| options.tls_members_by_host = on)
-}
-
-fn set_common_name_auth(options: &mut ServerOptions, text: &str) -> Result<(), String> {
-    switch(text).map(|on| options.tls_common_name_auth = on)
-}
-
-#[expect(clippy::unnecessary_wraps, reason = "it is an `OptionParser`")]
-fn fix_timing(options: &mut ServerOptions, _: &str) -> Result<(), String> {
-    options.fixed_timing = true;
-    Ok(())
-}
-
-fn set_metrics_address(options: &mut ServerOptions, text: &str) -> Result<(), String> {
+fn set_metrics_address(config: &mut Config, text: &str) -> Result<(), String> {
     split_address(text).map_err(|error| error.to_string())?;
-    options.metrics_address = Some(text.to_owned());
+    config.metrics_address = Some(text.to_owned());
     Ok(())
 }
 
-fn set_max_cluster_version(options: &mut ServerOptions, text: &str) -> Result<(), String> {
+fn set_max_cluster_version(config: &mut Config, text: &str) -> Result<(), String> {
     let Ok(version @ 1..) = text.parse() else {
         return Err(format!("{text:?} is no cluster version: give a whole number from 1, such as 8"));
     };
-    options.max_cluster_version = Some(version);
+    config.max_cluster_version = Some(version);
     Ok(())
 }
 
-fn set_max_txn_ops(options: &mut ServerOptions, text: &str) -> Result<(), String> {
-    let Ok(limit @ 1..=ServerOptions::MAX_TXN_OPS) = text.parse() else {
-        return Err(format!("{text:?} is not a whole number from 1 to {}", ServerOptions::MAX_TXN_OPS));
+fn set_max_txn_ops(config: &mut Config, text: &str) -> Result<(), String> {
+    let Ok(limit @ 1..=MAX_TXN_OPS) = text.parse() else {
+        return Err(format!("{text:?} is not a whole number from 1 to {MAX_TXN_OPS}"));
     };
-    options.max_txn_ops = Some(limit);
+    config.max_txn_ops = Some(limit);
     Ok(())
 }
 
-fn set_replace(options: &mut ServerOptions, text: &str) -> Result<(), String> {
-    text.parse().map(|id| options.replace = Some(id)).map_err(|error| error.to_string())
+fn set_replace(config: &mut Config, text: &str) -> Result<(), String> {
+    text.parse().map(|id| config.replace = Some(id)).map_err(|error| error.to_string())
 }
 
 /// False changes nothing, because the configuration may have a data directory.

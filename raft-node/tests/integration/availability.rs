@@ -44,11 +44,12 @@ fn outcome<T>(result: Result<T, Failure>) -> String {
 
 fn configs(directory: &std::path::Path) -> [Config; 3] {
     let members = ["a", "b", "c"].map(|id| (id, free_port()));
-    members.map(|(id, port)| Config {
-        peers: members.map(|(id, port)| (id.parse().unwrap(), format!("127.0.0.1:{port}"))).into(),
-        storage: Storage::Directory(directory.join(id)),
-        request_timeout: REQUEST_TIMEOUT,
-        ..Config::new(id.parse().unwrap(), port)
+    members.map(|(id, port)| {
+        let mut config = Config::new(id.parse().unwrap(), port);
+        config.peers = members.map(|(id, port)| (id.parse().unwrap(), format!("127.0.0.1:{port}"))).into();
+        config.storage = Storage::Directory(directory.join(id));
+        config.request_timeout = REQUEST_TIMEOUT;
+        config
     })
 }
 
@@ -85,7 +86,8 @@ async fn check(reason: &str, error: &str, keep_alive: &str) {
             b.stop().await;
             node.stop().await;
             until(async || a.leader().leader_id.is_none()).await;
-            let mut config = Config { storage: Storage::Ephemeral, ..node.config().clone() };
+            let mut config = node.config().clone();
+            config.storage = Storage::Ephemeral;
             if reason == "not_added" {
                 config.node_id = "d".parse().unwrap();
                 (config.peers, config.join) = ([].into(), vec![a.config().advertised()]);

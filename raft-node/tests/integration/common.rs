@@ -38,7 +38,9 @@ pub(crate) fn free_port() -> u16 {
 
 /// Returns the configuration of a cluster with one node.
 pub(crate) fn solo(id: &str) -> Config {
-    Config { request_timeout: TIMEOUT, ..Config::for_tests(id.parse().unwrap()) }
+    let mut config = Config::for_tests(id.parse().unwrap());
+    config.request_timeout = TIMEOUT;
+    config
 }
 
 pub(crate) fn client_config(endpoints: Vec<String>) -> ClientConfig {

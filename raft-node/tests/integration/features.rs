@@ -3,7 +3,6 @@
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 
-use raft_node::Config;
 use raft_node::blocking::{Call, FailureCode};
 
 use crate::common::solo;
@@ -41,9 +40,9 @@ fn a_node_works_without_its_optional_parts() {
             result.starts_with("HTTP/1.1 404") && result.contains("without the feature `recorder`"),
             "{result}"
         );
-        let refused = NodeBuilder::new(Config { record_mib: 1, ..config })
-            .start_blocking(Machine::store(), Call::default())
-            .unwrap_err();
+        let mut config = config;
+        config.record_mib = 1;
+        let refused = NodeBuilder::new(config).start_blocking(Machine::store(), Call::default()).unwrap_err();
         assert_eq!(refused.code, FailureCode::Config);
         assert!(refused.message.contains("the feature `recorder`"), "{refused}");
     }

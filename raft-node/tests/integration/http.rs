@@ -10,7 +10,7 @@ use std::time::Duration;
 use raft_node::client::{Client, ClientError, Consistency, Value};
 use raft_node::core::types::NodeId;
 use raft_node::store::{Range, prefix};
-use raft_node::{Config, FailureCode, Node};
+use raft_node::{FailureCode, Node};
 use serde_json::{Value as Json, json};
 
 use crate::common::{TIMEOUT, client_config, solo, wait_until};
@@ -43,9 +43,9 @@ impl HttpResponse {
 impl TestNode {
     /// Starts a cluster with one node, and waits until it leads and has raised the cluster version.
     fn start() -> TestNode {
-        let node = NodeBuilder::new(Config { max_value_bytes: 1 << 20, ..solo("node_0") })
-            .start(Machine::store())
-            .unwrap();
+        let mut config = solo("node_0");
+        config.max_value_bytes = 1 << 20;
+        let node = NodeBuilder::new(config).start(Machine::store()).unwrap();
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         let running = TestNode { address: node.listens_on().to_string(), node, runtime };
         wait_until("the cluster has formed", || {

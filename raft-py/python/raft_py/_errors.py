@@ -14,17 +14,22 @@ class RaftError(Exception):
 
     Attributes:
         code: a stable code for programs, such as `"no_leader"`. Errors that HTTP has too use the same code.
+        reason: a stable name that distinguishes errors with the same code, such as `"store_full"`, or None.
         maybe_happened: whether a write that failed like this may have happened, or may still happen.
         endpoints: the error of each endpoint by its `HOST:PORT`, if a client could not reach the cluster.
     """
 
     code: str = "failed"
+    # Instances without a reason lack the attribute. An exception that a command raises is a result with all
+    # its attributes, and must be equal on replicas of all releases.
+    reason: str | None = None
 
     def __init__(
         self,
         message: str = "",
         *,
         code: str | None = None,
+        reason: str | None = None,
         maybe_happened: bool = False,
         endpoints: Mapping[str, str] | None = None,
     ) -> None:
@@ -32,6 +37,8 @@ class RaftError(Exception):
         self.message = message
         if code is not None:
             self.code = code
+        if reason is not None:
+            self.reason = reason
         self.maybe_happened = maybe_happened
         self.endpoints: dict[str, str] = dict(endpoints or {})
 
@@ -39,7 +46,9 @@ class RaftError(Exception):
         return self.message
 
     def __reduce__(self) -> tuple[Any, ...]:
-        return _rebuilt, (type(self), self.message, self.code, self.maybe_happened, self.endpoints)
+        # Processes of 0.13.0 read these pickles too, and their `_rebuilt` takes no further arguments.
+        arguments = type(self), self.message, self.code, self.maybe_happened, self.endpoints
+        return _rebuilt, arguments, {} if self.reason is None else {"reason": self.reason}
 
 
 def _rebuilt(
@@ -84,13 +93,6 @@ class DataDirectoryError(RaftError, OSError):
     """The data directory cannot be used: another process uses it, or it is not writable."""
 
     code = "data_directory"
-    # The native module sets this if another node has locked the directory.
-    _is_in_use = False
-
-
-def is_directory_in_use(error: DataDirectoryError) -> bool:
-    """Whether the error's only cause is that another node has locked the directory."""
-    return error._is_in_use
 
 
 class DamagedError(RaftError):
@@ -162,7 +164,8 @@ class ConditionFailedError(ConflictError):
     current: KeyValue | None = None
 
     def __reduce__(self) -> tuple[Any, ...]:
-        return *super().__reduce__(), {"current": self.current}
+        rebuild, arguments, state = super().__reduce__()
+        return rebuild, arguments, {**state, "current": self.current}
 
 
 class LeaseNotFoundError(RaftError):

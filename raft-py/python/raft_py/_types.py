@@ -223,13 +223,20 @@ class Readiness(TypedDict):
     objects: dict[str, ObjectReadiness]
 
 
-class Reason(TypedDict):
-    """One diagnosed problem."""
-
+class _Reason(TypedDict):
     code: str
     detail: str
     node_id: str | None
     advice: str
+
+
+class Reason(_Reason, total=False):
+    """One diagnosed problem. Its `detail` is the `subject`, followed by any `quoted_error` of an object."""
+
+    subject: str
+    quoted_error: str
+    predicate: str
+    is_refused: bool
 
 
 class _Status(TypedDict):
@@ -275,9 +282,13 @@ class Status(_Status, total=False):
     """The problems that `explain` lists. Absent if the node is healthy."""
 
 
-class Explanation(TypedDict):
-    """Diagnosed problems with advice: the document of `GET /api/why`."""
-
+class _Explanation(TypedDict):
     ok: bool
     summary: str
     reasons: list[Reason]
+
+
+class Explanation(_Explanation, total=False):
+    """Diagnosed problems with advice: the document of `GET /api/why`."""
+
+    headline: str

@@ -217,7 +217,13 @@ pub(super) fn status(cluster: &ClusterStatus, is_one_cluster: bool, output: Outp
                     sent.into_iter().flatten().for_each(|(name, value)| status[name] = value.clone());
                     json!({ "endpoint": endpoint, "status": status })
                 }
-                Err(error) => json!({ "endpoint": endpoint, "error": error.to_string() }),
+                Err(error) => {
+                    let mut entry = json!({ "endpoint": endpoint, "error": error.to_string() });
+                    if let Some(reason) = error.reason() {
+                        entry["reason"] = json!(reason.as_str());
+                    }
+                    entry
+                }
             };
             let entries = |views: &[NodeView]| views.iter().map(entry).collect::<Vec<_>>();
             let verdict = is_one_cluster.then(|| cluster.verdict());
@@ -338,7 +344,9 @@ pub(super) fn why(explanation: &Explanation, verdict: &Verdict, output: OutputFo
         document["verdict"] = json!(verdict);
         return line(document);
     }
-    let mut text = format!("{}\n{verdict}\n", headline(explanation));
+    // The list has the problem that the summary quotes.
+    let headline = explanation.headline.as_ref().filter(|_| !explanation.reasons.is_empty());
+    let mut text = format!("{}\n{verdict}\n", headline.unwrap_or(&explanation.summary));
     for reason in &explanation.reasons {
         let detail = with_subject(reason.node_id.as_deref().unwrap_or_default(), &reason.detail);
         let _ = writeln!(text, "\n- {detail} [{}]", reason.code);
@@ -347,14 +355,6 @@ pub(super) fn why(explanation: &Explanation, verdict: &Verdict, output: OutputFo
         }
     }
     text.into_bytes()
-}
-
-/// Returns the summary without the problem that it quotes, because the list has that too.
-fn headline(Explanation { summary, reasons, .. }: &Explanation) -> &str {
-    let start = summary.split_once(": ").map(|(start, _)| start).filter(|_| !reasons.is_empty());
-    start
-        .filter(|start| start.ends_with(" has no leader") || start.ends_with(" a problem"))
-        .unwrap_or(summary)
 }
 
 #[cfg(test)]
@@ -408,12 +408,9 @@ mod tests {
 
     #[test]
     fn the_table_has_a_row_for_each_endpoint_and_says_what_is_wrong() {
-        let silent = Reason {
-            code: "peer_silent".into(),
-            detail: "d is connected but has not answered".into(),
-            node_id: Some("d".into()),
-            advice: String::new(),
-        };
+        let silent =
+            json!({"code": "peer_silent", "detail": "d is connected but has not answered", "node_id": "d"});
+        let silent: Reason = serde_json::from_value(silent).unwrap();
         let problems = vec![silent.clone(), silent];
         let leader =
             Status { node_id: "a".into(), state: "leader".into(), term: 3, problems, ..Status::default() };
@@ -442,13 +439,11 @@ mod tests {
 
     #[test]
     fn reasons_come_with_advice() {
-        let reason = Reason {
-            code: "peer_unreachable".into(),
-            detail: "disk full".into(),
-            node_id: Some("b".into()),
-            advice: "start it".into(),
-        };
-        let explanation = Explanation { ok: false, summary: "no majority".into(), reasons: vec![reason] };
+        let reason = json!({"code": "peer_unreachable", "detail": "disk full", "subject": "disk full",
+            "node_id": "b", "advice": "start it"});
+        let sent =
+            json!({"summary": "no majority (disk full)", "headline": "no majority", "reasons": [reason]});
+        let explanation = serde_json::from_value(sent).unwrap();
         let verdict = Verdict::default();
         let text = String::from_utf8(why(&explanation, &verdict, OutputFormat::Text)).unwrap();
         assert_eq!(

@@ -63,11 +63,11 @@ pub(crate) fn run(args: ClientArgs) -> Result<(), Failure> {
         failure.exit_if_signal();
         let is_default =
             endpoints(args.target.endpoints.as_deref()).into_iter().eq(documented_cluster().into_values());
-        match failure.message() {
-            Some(message) if is_default && message.starts_with(status::UNREACHABLE) => failure
-                .with_note("for other nodes than these defaults, give --endpoints or set RAFT_ENDPOINTS"),
-            _ => failure,
+        if is_default && failure.is_unreachable() {
+            return failure
+                .with_note("for other nodes than these defaults, give --endpoints or set RAFT_ENDPOINTS");
         }
+        failure
     })
 }
 
@@ -112,7 +112,7 @@ impl From<ClientError> for Failure {
             ClientError::Problem { status, .. } if *status < 500 && *status != 429 => EXIT_USAGE,
             _ => EXIT_UNAVAILABLE,
         };
-        Failure::new(code, error)
+        Failure::of_call(code, &error.into())
     }
 }
 
@@ -124,9 +124,10 @@ impl From<raft_node::Failure> for Failure {
                 Some(Value::Bytes(_)) => format!("{} (bytes)", format::row_as_text(&entry)),
                 _ => current.clone(),
             });
-            return Failure::general(format!("the condition does not hold: the key is {state}"));
+            let message = format!("the condition does not hold: the key is {state}");
+            return Failure::general(message).caused_by(failure.code, failure.reason);
         }
-        Failure::new(if failure.code.is_transient() { EXIT_UNAVAILABLE } else { EXIT_USAGE }, failure)
+        Failure::of_call(if failure.code.is_transient() { EXIT_UNAVAILABLE } else { EXIT_USAGE }, &failure)
     }
 }
 
@@ -145,8 +146,8 @@ mod tests {
 
     #[test]
     fn each_error_has_the_exit_code_of_the_contract() {
-        let problem = |status| ClientError::Problem { code: String::new(), status, detail: "no".to_owned() };
-        let no_leader = ClientError::NoLeader { detail: "no".to_owned() };
+        let problem = |status| ClientError::problem(status, "", None, "no".to_owned());
+        let no_leader = ClientError::problem(503, "no_leader", None, "no".to_owned());
         for (error, code) in [
             (ClientError::InvalidInput("no".to_owned()), EXIT_USAGE),
             (problem(413), EXIT_USAGE),
@@ -154,7 +155,8 @@ mod tests {
             (problem(503), EXIT_UNAVAILABLE),
             (no_leader, EXIT_UNAVAILABLE),
         ] {
-            assert_eq!(Failure::from(error.clone()), Failure::new(code, "no"), "{error:?}");
+            let failure = Failure::from(error.clone());
+            assert_eq!((failure.code(), failure.message()), (code, Some("no")), "{error:?}");
         }
     }
 }

@@ -1,15 +1,13 @@
 //! The commands that report the verdict on the cluster: `status`, `why` and `safe-to-stop`.
 
+use raft_node::FailureCode;
 use raft_node::client::{Client, ClientError, ClusterStatus};
 use serde_json::json;
 
 use super::args::OutputFormat;
 use super::format;
 use super::stdio::print;
-use crate::failure::{EXIT_FAILURE, Failure};
-
-/// How the message of [`ClientError::Unreachable`] begins.
-pub(super) const UNREACHABLE: &str = "no endpoint could be reached";
+use crate::failure::{EXIT_FAILURE, EXIT_UNAVAILABLE, Failure};
 
 /// Prints the status of every node.
 ///
@@ -21,8 +19,13 @@ pub(super) async fn status(client: &Client, output: OutputFormat) -> Result<(), 
     let printed = print(&format::status(&cluster, single.is_ok(), output));
     single?;
     match first_error(&cluster) {
-        Some(error @ ClientError::Problem { .. }) => Err(Failure::unavailable(error)),
-        Some(_) => Err(Failure::unavailable(UNREACHABLE)),
+        Some(error @ ClientError::Problem { .. }) => {
+            Err(Failure::of_call(EXIT_UNAVAILABLE, &error.clone().into()))
+        }
+        Some(_) => {
+            Err(Failure::unavailable("no endpoint could be reached")
+                .caused_by(FailureCode::Unreachable, None))
+        }
         None if cluster.verdict().has_quorum => printed,
         None => Err(Failure::unavailable("there is no quorum: see raft-server client why")),
     }

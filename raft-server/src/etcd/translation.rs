@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use raft_common::system::setting_text::variable;
-use raft_node::ServerOptions;
+use raft_node::config::MAX_TXN_OPS;
 use raft_node::config::{MAX_VALUE_BYTES, Storage, TlsMode, is_loopback, split_address};
 use raft_node::core::types::NodeId;
 use raft_platform::net::has_dual_stack;
@@ -86,10 +86,9 @@ pub(super) fn translate(options: EtcdOptions) -> Result<(NodeSettings, Vec<Strin
     let layers = SettingLayers::load(&flags, variable)?.with_flag_origins(origins);
     let mut settings = layers.node(name.clone(), main.port)?;
     let storage = layers.storage()?;
-    let server = settings.builder.options_mut();
-    server.additional_addresses = others.iter().map(Url::address).collect();
-    server.tls_without_peers = true;
     let config = settings.builder.config_mut();
+    config.additional_addresses = others.iter().map(Url::address).collect();
+    config.tls_without_peers = true;
     config.storage =
         storage.unwrap_or_else(|| Storage::Directory(default_directory(&name, is_bitnami, &mut warnings)));
     if main.is_https && !config.tls.client_auth {
@@ -262,7 +261,7 @@ impl Translation {
         }
         for (name, setting, max) in [
             ("max-request-bytes", "max-value-bytes", MAX_VALUE_BYTES as i64),
-            ("max-txn-ops", "max-txn-ops", ServerOptions::MAX_TXN_OPS as i64),
+            ("max-txn-ops", "max-txn-ops", MAX_TXN_OPS as i64),
         ] {
             let Some(value) = self.take(name) else { continue };
             let limit = number(&value)?;

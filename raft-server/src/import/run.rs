@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use raft_common::api::protocol::ErrorCause;
+use raft_node::FailureReason;
 use raft_node::client::{Client, ClientError, ClientTls};
 use raft_node::{Failure, FailureCode};
 
@@ -95,7 +95,7 @@ impl From<Failure> for ImportError {
         use FailureCode::{BadRequest, Compacted, Forbidden, LeaseNotFound, TooLarge, Unauthorized};
         let text = format!("the cluster: {failure}");
         match failure.code {
-            _ if ErrorCause::of(&failure.message) == Some(ErrorCause::TlsRequired) => ImportError::Refused(
+            _ if failure.reason == Some(FailureReason::TlsRequired) => ImportError::Refused(
                 "the cluster speaks TLS only: name the certificate of its authority in RAFT_TLS_CA".into(),
             ),
             BadRequest | Compacted | Forbidden | LeaseNotFound | TooLarge | Unauthorized => {

@@ -5,10 +5,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use raft_etcd::import::{Write, size_check_body, transaction_body};
 use raft_etcd::messages::KeyValue;
-use raft_node::client::{Client, ClientError};
+use raft_node::client::Client;
 use raft_node::core::kv::Key;
 use raft_node::store::{self, Range, Request};
-use raft_node::{Failure, FailureCode};
+use raft_node::{Failure, FailureCode, FailureReason};
 use serde_json::{Value, json};
 
 use super::run::ImportError;
@@ -52,43 +52,45 @@ impl Target<'_> {
 
     /// Whether the cluster accepts a value of this size. The store stays as it is.
     pub(super) async fn accepts(&self, item: &KeyValue) -> Result<bool, ImportError> {
-        let (result, is_store_full) = self.client.transact_json(size_check_body(item)).await;
-        match result {
+        match self.transact(&size_check_body(item)).await {
             // A node checks the value before the store's quota.
-            Err(ClientError::Problem { status: 413, .. }) => Ok(is_store_full),
+            Err(Failure { code: FailureCode::TooLarge, reason, .. }) => {
+                Ok(reason == Some(FailureReason::StoreFull))
+            }
             result => Ok(result.map(|()| true)?),
         }
     }
 
     /// Changes different keys in one transaction, or in several if the cluster finds one too large.
     pub(super) async fn write(&self, writes: &[Write]) -> Result<(), ImportError> {
+        use FailureCode::{BadRequest, LeaseNotFound, TooLarge};
         let mut parts = vec![writes];
         while let Some(part) = parts.pop() {
-            let (result, is_store_full) = self.client.transact_json(transaction_body(part)).await;
-            match (result, part) {
+            match (self.transact(&transaction_body(part)).await, part) {
                 // The node's message is about the request, which has the value in base64.
-                (Err(ClientError::Problem { status: 413, .. }), [Write::Put(item)])
-                    if !is_store_full && item.key.len() <= Key::MAX_LEN =>
+                (Err(Failure { code: TooLarge, reason: None, .. }), [Write::Put(item)])
+                    if item.key.len() <= Key::MAX_LEN =>
                 {
                     return Err(ImportError::Refused(too_large(item)));
                 }
-                (Err(ClientError::Problem { status: 400 | 413, detail, .. }), [write]) => {
+                (Err(Failure { code: BadRequest | TooLarge, message, .. }), [write]) => {
                     let key = shown(write.key());
-                    return Err(ImportError::Refused(format!("cannot copy {key}: {detail}")));
+                    return Err(ImportError::Refused(format!("cannot copy {key}: {message}")));
                 }
-                (Err(ClientError::Problem { status: 400 | 413, .. }), [_, _, ..]) => {
+                (Err(Failure { code: BadRequest | TooLarge, .. }), [_, _, ..]) => {
                     let (first, second) = part.split_at(part.len() / 2);
                     parts.extend([second, first]);
                 }
-                (Err(ClientError::Problem { code, .. }), _)
-                    if code == FailureCode::LeaseNotFound.as_str() =>
-                {
-                    return Err(LEASE_LOST);
-                }
+                (Err(Failure { code: LeaseNotFound, .. }), _) => return Err(LEASE_LOST),
                 (result, _) => result?,
             }
         }
         Ok(())
+    }
+
+    async fn transact(&self, body: &[u8]) -> Result<(), Failure> {
+        let json = str::from_utf8(body).map_err(|error| Failure::bad_request(error.to_string()))?;
+        self.client.store().request(Request::Post { path: "/api/txn", json }).await.map(drop)
     }
 
     /// Raises the cluster's revision.

@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
-use raft_node::config::{Storage, Tls, TlsMode, documented_cluster, parse_peers};
+use raft_common::system::setting_names::SettingNames;
+use raft_node::config::{Storage, TlsMode, documented_cluster, parse_peers};
 use raft_node::core::types::NodeId;
 use raft_node::settings::{Kind, SETTINGS, switch};
-use raft_node::{Config, NodeBuilder, ServerOptions};
+use raft_node::{Config, NodeBuilder};
 
 use super::layers::{SettingLayers, SettingSource, SettingsError};
 use crate::logging::{LogFormat, LogSettings, default_filter, parse_filter, parse_format};
@@ -28,6 +29,7 @@ impl SettingLayers {
     /// The first invalid setting.
     pub(crate) fn node(&self, node_id: NodeId, port: u16) -> Result<NodeSettings, SettingsError> {
         let mut builder = NodeBuilder::new(Config::new(node_id, port));
+        builder.config_mut().setting_names = &SettingNames::FLAGS;
         for setting in SETTINGS {
             if setting.name == "single" {
                 self.check_single(builder.config())?;
@@ -48,7 +50,7 @@ impl SettingLayers {
         if let Some(storage) = self.storage()? {
             builder.config_mut().storage = storage;
         }
-        self.check_tls(&builder.config().tls, builder.options())?;
+        self.check_tls(builder.config())?;
         let drain_delay =
             self.read("drain-delay", raft_common::system::setting_text::duration)?.unwrap_or_default();
         Ok(NodeSettings { builder, log: self.log()?, drain_delay })
@@ -87,14 +89,15 @@ impl SettingLayers {
     }
 
     /// Refuses settings that would have no effect.
-    fn check_tls(&self, tls: &Tls, options: &ServerOptions) -> Result<(), SettingsError> {
+    fn check_tls(&self, config: &Config) -> Result<(), SettingsError> {
+        let tls = &config.tls;
         let is_tls_explicit = self.effective_value("tls-mode").is_some() || tls.mode != TlsMode::Off;
         // The CA certificate may be given alone: clients use the same variable.
         let needing = [
             ("tls-key", !tls.key.as_os_str().is_empty()),
             ("tls-client-auth", tls.client_auth),
-            ("tls-members-by-host", options.tls_members_by_host),
-            ("tls-common-name-auth", options.tls_common_name_auth),
+            ("tls-members-by-host", config.tls_members_by_host),
+            ("tls-common-name-auth", config.tls_common_name_auth),
         ];
         if let Some((name, _)) = needing.into_iter().find(|(_, is_given)| *is_given && !is_tls_explicit) {
             let origin = self.origin(name);

@@ -9,11 +9,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use hyper::Method;
 use raft_common::api::http::parts_of;
-use raft_common::api::protocol::{ErrorCause, is_for_operators};
+use raft_common::api::protocol::is_for_operators;
 use raft_common::api::requests::transaction_body;
 use raft_common::api::{Changes, Deleted, Item, Request, Value, WatchRequest, Written};
 use raft_common::backend::{Backend, ChangeSource, PageRequest, Progress, Response};
 use raft_common::call::Options;
+use raft_common::failure::FailureReason;
 use raft_common::failure::{Failure, FailureCode};
 use raft_common::leases::LeaseRegistry;
 use raft_common::system::background::Spawner;
@@ -59,7 +60,7 @@ impl Backend for HttpBackend {
             let target = format!("{target}?consistency={}", wire::consistency(client.consistency));
             match client.read(target).await {
                 Ok(response) => Ok(Some(wire::item(response)?)),
-                Err(error) if error.is(ErrorCause::KeyNotSet) => Ok(None),
+                Err(error) if error.reason() == Some(FailureReason::KeyNotSet) => Ok(None),
                 Err(error) => Err(error.into()),
             }
         })

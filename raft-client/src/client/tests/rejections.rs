@@ -1,20 +1,35 @@
 //! Tests the typed reasons of rejected writes.
 
 use super::*;
+use crate::{FailureCode, FailureReason};
 
 #[tokio::test]
 async fn a_full_store_is_recognized_by_its_reason_and_not_by_its_message() {
     count_only_idle_time();
-    for (problem, is_store_full) in [
-        (problem!("too_large", "x", r#","reason":"store_full""#), true),
-        (problem!("too_large", "the store is full"), false),
+    for (problem, reason) in [
+        (problem!("too_large", "x", r#","reason":"store_full""#), Some(FailureReason::StoreFull)),
+        (problem!("too_large", "x", r#","reason":"of_tomorrow""#), None),
+        (problem!("too_large", "the store is full"), None),
     ] {
         let server = MockServer::start(move |_, _| Reaction::Respond(413, "", problem)).await;
-        let client = client(&[&server.address], 60_000);
-        let retry = client.retry_state();
-        let result = client.write(&retry, Method::POST, "/api/txn".to_owned(), JSON, "{}".into()).await;
-        assert!(matches!(result, Err(ClientError::Problem { status: 413, .. })), "{result:?}");
-        assert_eq!(retry.is_store_full.into_inner(), is_store_full);
+        let failure = client(&[&server.address], 60_000).store().delete("k").await.unwrap_err();
+        assert_eq!((failure.code, failure.reason), (FailureCode::TooLarge, reason));
+    }
+}
+
+#[tokio::test]
+async fn a_missing_key_is_recognized_whatever_its_message_says() {
+    count_only_idle_time();
+    for (problem, is_missing) in [
+        (problem!("not_found", "nothing has this name", r#","reason":"key_not_set""#), true),
+        (problem!("not_found", "the key is not set", r#","reason":"of_tomorrow""#), false),
+        (problem!("not_found", "there is no such route"), false),
+        // From 0.13.0.
+        (problem!("not_found", "the key is not set"), true),
+    ] {
+        let server = MockServer::start(move |_, _| Reaction::Respond(404, "", problem)).await;
+        let found = client(&[&server.address], 60_000).store().get("k").await;
+        assert_eq!(found == Ok(None), is_missing, "{problem}");
     }
 }
 

@@ -21,8 +21,17 @@ fn cluster(size: usize) -> Vec<Status> {
 }
 
 fn report(observer: &mut Status, code: &str, about: usize) {
-    let (detail, advice) = ("This node has a problem".into(), "recover".into());
-    observer.problems.push(Reason { code: code.into(), node_id: Some(about.to_string()), detail, advice });
+    // The wording differs from a node's, because nothing may depend on it.
+    let subject = "I myself have a problem".to_owned();
+    observer.problems.push(Reason {
+        code: code.into(),
+        node_id: Some(about.to_string()),
+        detail: subject.clone(),
+        advice: "recover".into(),
+        subject,
+        predicate: Some(" has a problem".into()),
+        ..Reason::default()
+    });
 }
 
 fn isolate(nodes: &mut [Status], isolated: usize) {

@@ -1,14 +1,14 @@
-//! The protocol's constants: headers, limits, and messages that clients match.
+//! The protocol's constants: headers, limits and paths.
 
-mod error_cause;
 pub mod frames;
 pub mod percent;
+pub mod previous_release;
 
 use std::time::Duration;
 
 use hyper::header::HeaderName;
 
-pub use error_cause::ErrorCause;
+use crate::failure::FailureReason;
 
 /// Identifies a write, or the session of a numbered write, so that a retry is idempotent.
 pub const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
@@ -41,26 +41,14 @@ pub const MAX_TIMEOUT_MS: u64 = 60_000;
 /// The longest time limit for requests that take longer in a large store, in milliseconds.
 pub const MAX_LONG_TIMEOUT_MS: u64 = 3_600_000;
 
-/// The advice for an unreachable peer starts with this if a server at its address refuses the connection.
-pub const PEER_REFUSES: &str = "A server responds there";
-
 /// The type of a problem starts with this. The code follows.
 pub const PROBLEM_TYPE: &str = "urn:raft:problem:";
 
-/// The reason of a 409 for an unknown session.
-pub const SESSION_EXPIRED: &str = "session_expired";
-
-/// The reasons of a 503 for a request that had no effect, because the node has halted its object. The node
-/// either expects to heal the object from a healthy replica, or does not.
-pub const OBJECT_HEALING: &str = "object_healing";
-/// See [`OBJECT_HEALING`].
-pub const OBJECT_HALTED: &str = "object_halted";
-
-/// The reason of a 503 from a cluster's only voter, one of whose peers has the data of another cluster.
-pub const CONFLICTING_DATA: &str = "conflicting_data";
-
-/// The reason of a 413 for a write that would make the store too large.
-pub const STORE_FULL: &str = "store_full";
+/// Returns the reason of a problem document with these fields.
+#[must_use]
+pub fn problem_reason(code: &str, reason: Option<&str>, detail: &str) -> Option<FailureReason> {
+    reason.map_or_else(|| previous_release::reason_of(code, detail), FailureReason::named)
+}
 
 /// A request header of a watch. With it, the event `members` reports each change of the members' addresses.
 pub const RAFT_WATCH_MEMBERS: HeaderName = HeaderName::from_static("raft-watch-members");

@@ -18,6 +18,7 @@ pub use validation::MAX_DEPTH;
 
 /// Why a text cannot be stored as JSON. The messages continue a sentence that begins with `the value`.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
 pub enum InvalidJson {
     /// The text is not a single JSON value, or it represents bytes. Contains the reason.
     #[error("is not JSON: {0}")]

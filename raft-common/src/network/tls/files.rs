@@ -25,6 +25,7 @@ use super::pem::{certificates, private_key};
 use super::server_configs::ServerConfigs;
 use super::settings::{ClientTls, IdentityRules, Tls};
 use crate::system::secrets::shown_path;
+use crate::system::setting_names::SettingNames;
 use crate::system::setting_text::{trim_path, variable};
 use crate::system::threads::spawn_inside;
 
@@ -39,6 +40,7 @@ const HUNG_RELOAD_THRESHOLD: Duration = Duration::from_secs(10);
 
 /// Why TLS cannot be used. Each message names the file.
 #[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
 pub enum TlsError {
     /// A file cannot be read.
     #[error("cannot read {}: {reason}{}", shown_path(.file), origin(.file))]
@@ -69,14 +71,17 @@ pub enum TlsError {
     /// The certificate does not name the node that uses it.
     #[error(
         "the certificate {} does not name {node}: it needs the alternative name URI:{} (see raft-server \
-         certs). To use certificates that name only hosts, such as etcd's, give --tls-members-by-host",
+         certs). To use certificates that name only hosts, such as etcd's, give {setting}",
         shown_path(.cert), name_of_node(node.as_str())
     )]
+    #[non_exhaustive]
     Owner {
         /// The certificate.
         cert: PathBuf,
         /// The node.
         node: NodeId,
+        /// The name of the setting `tls_members_by_host` in the node's program.
+        setting: &'static str,
     },
     /// The CA's certificate cannot be used.
     #[error("cannot use {} as the certificate authority: {reason}", shown_path(.file))]
@@ -431,6 +436,7 @@ fn check_owner(
     rules: &IdentityRules,
 ) -> Result<(), TlsError> {
     let nodes = nodes_in(certificate);
+    let SettingNames { peers, advertise, tls_members_by_host, .. } = rules.setting_names;
     match rules.own_host.as_ref().filter(|_| rules.by_host && nodes.is_empty()) {
         _ if rules.without_peers => Ok(()),
         Some(host) if covers_host(certificate, host) => Ok(()),
@@ -439,11 +445,13 @@ fn check_owner(
             key: tls.key.clone(),
             reason: format!(
                 "it does not cover {host}, at which the others reach {node}: add that alternative name, or \
-                 use one of its names in --peers or --advertise"
+                 use one of its names in {peers} or {advertise}"
             ),
         }),
         None if nodes.iter().any(|name| name == node.as_str()) => Ok(()),
-        None => Err(TlsError::Owner { cert: tls.cert.clone(), node: node.clone() }),
+        None => {
+            Err(TlsError::Owner { cert: tls.cert.clone(), node: node.clone(), setting: tls_members_by_host })
+        }
     }
 }
 

@@ -6,6 +6,8 @@ use std::str::FromStr;
 use crate::system::secrets::shown;
 use crate::system::setting_text::{trim_path, variable};
 
+use crate::system::setting_names::SettingNames;
+
 /// Whether a node uses TLS.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum TlsMode {
@@ -57,6 +59,8 @@ pub struct IdentityRules {
     pub by_common_name: bool,
     /// Whether the node has no peers, so that its certificate need not prove a member.
     pub without_peers: bool,
+    /// How errors name settings.
+    pub setting_names: &'static SettingNames,
 }
 
 /// A client's TLS settings. The files are in PEM format, and are read again when they change.

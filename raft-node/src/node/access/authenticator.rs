@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use hyper::header::{AUTHORIZATION, HeaderValue};
 use hyper::http::request::Parts;
 use raft_common::network::tls;
+use raft_common::system::setting_names::SettingNames;
 use raft_core::access::Tokens;
 use raft_core::types::NodeId;
 use raft_fork::sync::RwLock;
@@ -153,7 +154,9 @@ impl Authenticator {
         authorization: Option<&HeaderValue>,
         from: &NodeId,
         to: &NodeId,
+        names: &SettingNames,
     ) -> Result<(), String> {
+        let token_file = names.token_file;
         match &self.node_tokens {
             Some(node_tokens) => {
                 let is_proven =
@@ -162,13 +165,13 @@ impl Authenticator {
                     return Ok(());
                 }
                 Err(format!(
-                    "only {from} may do this, and must prove it: start all nodes with the same --token-file, \
+                    "only {from} may do this, and must prove it: start all nodes with the same {token_file}, \
                      or with certificates"
                 ))
             }
             None if self.tokens.read().is_required() => Err(format!(
                 "{to} cannot authenticate members: the cluster requires tokens, so start {to} with the \
-                 --token-file of the others, or all nodes with certificates"
+                 {token_file} of the others, or all nodes with certificates"
             )),
             None => Ok(()),
         }
@@ -275,10 +278,14 @@ mod tests {
             (&optional, None, true),
             (&authenticator(None, AccessMode::Required), None, true),
         ] {
-            assert_eq!(authenticator.check_member(header, &a, &b).is_ok(), is_let_in, "{header:?}");
+            assert_eq!(
+                authenticator.check_member(header, &a, &b, &SettingNames::KEYS).is_ok(),
+                is_let_in,
+                "{header:?}"
+            );
         }
         let without = authenticator(None, AccessMode::Required);
         apply(&without, &[Change::Require(true)]);
-        assert!(without.check_member(Some(&proof), &a, &b).is_err(), "it cannot know");
+        assert!(without.check_member(Some(&proof), &a, &b, &SettingNames::KEYS).is_err(), "it cannot know");
     }
 }

@@ -16,7 +16,8 @@ pub(crate) use node_tokens::NodeTokens;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use raft_common::api::protocol::ErrorCause::{NoToken, UnknownCommonName};
+use raft_client::FailureReason;
+use raft_common::api::protocol::previous_release::{NO_TOKEN, UNKNOWN_COMMON_NAME};
 use raft_common::system::secrets::TOKEN_BYTES;
 use raft_core::access::TokenRole;
 use ring::digest::{SHA256, digest};
@@ -42,22 +43,23 @@ pub(crate) enum RequiredAccess {
 
 /// Returns the error for a request that lacks a required token.
 pub(crate) fn no_token() -> RequestError {
-    RequestError::Unauthorized { reason: format!("{NoToken}: send it as Authorization: Bearer TOKEN") }
+    let reason = format!("{NO_TOKEN}: send it as Authorization: Bearer TOKEN");
+    RequestError::Unauthorized { reason, cause: Some(FailureReason::NoToken) }
 }
 
 /// Returns the error for a token that the cluster does not have.
 pub(crate) fn unknown_token() -> RequestError {
     let reason = "the access token is not valid: it was revoked, or belongs to another cluster";
-    RequestError::Unauthorized { reason: reason.to_owned() }
+    RequestError::Unauthorized { reason: reason.to_owned(), cause: None }
 }
 
 /// Returns the error for a certificate whose common name is not that of a token.
 pub(crate) fn unknown_common_name(name: &str) -> RequestError {
     let reason = format!(
-        "{UnknownCommonName} {name:?}, the common name of the client certificate: create one with \
+        "{UNKNOWN_COMMON_NAME} {name:?}, the common name of the client certificate: create one with \
          raft-server client tokens add, or send another token"
     );
-    RequestError::Unauthorized { reason }
+    RequestError::Unauthorized { reason, cause: Some(FailureReason::UnknownCommonName) }
 }
 
 /// Returns the hash of a token's text, as the replicated state has it.

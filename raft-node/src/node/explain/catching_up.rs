@@ -9,6 +9,7 @@ use raft_core::types::NodeId;
 use super::formation::awaits_further_vote;
 use super::{NodeView, Reason};
 use crate::api::error_class::STARTED_AS_SINGLE;
+use crate::api::explanation::Detail;
 
 const ADVICE: &str =
     "No action is needed: it catches up automatically. Do not stop another member until then.";
@@ -55,10 +56,10 @@ fn sent(consensus: &Consensus, follower: &NodeId) -> Option<u64> {
 /// Explains that this node is receiving a snapshot.
 pub(super) fn own(node_id: &NodeId, replica: &Replica) -> Option<Reason> {
     let received = replica.snapshots().receiving?;
-    let detail = format!(
-        "This node is catching up: it has received {} bytes of the snapshot that the leader sends",
+    let detail = Detail::this_node(format!(
+        "is catching up: it has received {} bytes of the snapshot that the leader sends",
         received.bytes
-    );
+    ));
     Some(Reason::about(node_id, "catching_up", detail, ADVICE))
 }
 
@@ -67,8 +68,9 @@ pub(super) fn starting(node_id: &NodeId, replica: &Replica) -> Option<Reason> {
     (replica.is_starting() && replica.failed().is_none()).then(|| {
         let applied = replica.handed_out();
         let committed = replica.consensus().commit_index();
-        let detail =
-            format!("This node is starting: it has applied its log up to index {applied} of {committed}");
+        let detail = Detail::this_node(format!(
+            "is starting: it has applied its log up to index {applied} of {committed}"
+        ));
         let advice = "Wait for it, and do not stop another member until then.";
         Reason::about(node_id, "catching_up", detail, advice)
     })
@@ -83,6 +85,7 @@ pub(super) fn replaying(NodeView { config, replica, objects, .. }: NodeView<'_>)
     })?;
     let name = status.address.name();
     let waiting = status.waiting;
-    let detail = format!("This node is starting: its object {name} has {waiting} commands left to apply");
+    let detail =
+        Detail::this_node(format!("is starting: its object {name} has {waiting} commands left to apply"));
     Some(Reason::about(&config.node_id, "catching_up", detail, ADVICE))
 }

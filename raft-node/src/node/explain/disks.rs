@@ -5,6 +5,7 @@ use raft_core::replica::{DiskHealth, Replica};
 use raft_core::types::{NodeId, Time};
 
 use super::Reason;
+use crate::api::explanation::Detail;
 
 const HUNG_ADVICE: &str = "\
     No acknowledged write is lost, and the node recovers automatically once the disk responds. If it does \
@@ -24,7 +25,8 @@ pub(super) fn missing_log_reason(health: &DiskHealth) -> Option<&String> {
 }
 
 pub(super) fn data_gone(node_id: &NodeId, health: &DiskHealth) -> Option<Reason> {
-    let detail = format!("This node would lose its data in a restart: {}", missing_log_reason(health)?);
+    let detail =
+        Detail::this_node(format!("would lose its data in a restart: {}", missing_log_reason(health)?));
     Some(Reason::about(node_id, "data_gone", detail, format!("{GONE_ADVICE}.")))
 }
 
@@ -40,10 +42,10 @@ pub(in crate::node) fn hung_advice(replica: &Replica) -> String {
 
 pub(super) fn hung_disk(node_id: &NodeId, replica: &Replica, now: Time) -> Option<Reason> {
     let waited = now.since(replica.disk_health().hung_since?).as_millis();
-    let detail = format!(
-        "This node's disk has not responded for {waited} ms: until it does, the node does not lead, stand \
-         for election or vote"
-    );
+    let detail = Detail::this_nodes(format!(
+        "disk has not responded for {waited} ms: until it does, the node does not lead, stand for election \
+         or vote"
+    ));
     Some(Reason::about(node_id, "disk_hung", detail, format!("{}.", hung_advice(replica))))
 }
 

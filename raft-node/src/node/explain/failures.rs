@@ -8,6 +8,7 @@ use raft_core::replica::Replica;
 use raft_core::types::{LogIndex, NodeId};
 
 use super::Reason;
+use crate::api::explanation::Detail;
 
 /// Advice for a node whose key-value store differs from that of the others.
 const STORE_DIVERGED_ADVICE: &str = "\
@@ -58,14 +59,14 @@ pub(in crate::node) fn diverged_advice(
 }
 
 pub(super) fn failed(node_id: &NodeId, reason: &str) -> Reason {
-    let detail = format!("This node has stopped working: {reason}");
+    let detail = Detail::this_node(format!("has stopped working: {reason}"));
     let advice = "Fix the cause, then restart the node. A majority of the members has all acknowledged \
         writes on disk.";
     Reason::about(node_id, "failed", detail, advice)
 }
 
 pub(in crate::node) fn stopping(node_id: &NodeId) -> Reason {
-    let detail = "This node is shutting down".to_owned();
+    let detail = Detail::this_node("is shutting down");
     Reason::about(node_id, "stopping", detail, "Use another node.")
 }
 
@@ -75,7 +76,7 @@ pub(super) fn diverged(node_id: &NodeId, reason: &str, advice: &str) -> Reason {
 
 /// Explains a state machine that differs from those of other nodes, although all have given the same answers.
 pub(super) fn copies_differ(node_id: &NodeId, health_warning: &str) -> Reason {
-    let detail = format!("This node's state machine reports: {health_warning}");
+    let detail = Detail::this_nodes("state machine reports").quoting(health_warning);
     Reason::about(node_id, "copies_differ", detail, format!("{OBJECT_DIVERGED_ADVICE}."))
 }
 

@@ -1,11 +1,13 @@
 //! Explains why a cluster does not form or grow, or an old one does not resume.
 
+use raft_common::system::setting_names::SettingNames;
 use raft_core::consensus::{Consensus, MemberRole, Promotion, Refusal, Removed};
 use raft_core::message::HelloRejection;
 use raft_core::types::{LogIndex, NodeId};
 
-use super::{NodeView, Reason, TWO_CLUSTERS_ADVICE, others};
+use super::{NodeView, Reason, others, two_clusters_advice};
 use crate::api::error_class::STARTED_AS_SINGLE;
+use crate::api::explanation::Detail;
 use crate::node::availability::peer_with_other_cluster;
 use crate::node::members::address_of;
 use crate::settings::config::Config;
@@ -37,10 +39,11 @@ pub(super) fn growing_peer<'a>(config: &'a Config, consensus: &Consensus) -> Opt
 /// Explains a new node that waits until a sole voter adds it.
 pub(super) fn awaiting_growth(config: &Config, consensus: &Consensus) -> Option<Reason> {
     let peer = growing_peer(config, consensus)?;
-    let detail = format!("This node is new, and waits until {peer}, which has data, adds it");
+    let SettingNames { peers, join, .. } = config.setting_names;
+    let detail = Detail::this_node(format!("is new, and waits until {peer}, which has data, adds it"));
     let advice = format!(
-        "Start all nodes with the same --peers, and restart {peer} with that list if it has another. If \
-         {peer} has had other members before, restart this node with --join {} instead of --peers.",
+        "Start all nodes with the same {peers}, and restart {peer} with that list if it has another. If \
+         {peer} has had other members before, restart this node with {join} {} instead of {peers}.",
         address_of(config, consensus, peer)
     );
     Some(Reason::about(&config.node_id, "awaiting_peers", detail, advice))
@@ -57,7 +60,7 @@ pub(super) fn awaiting_peers(NodeView { config, replica, states, .. }: NodeView<
         return None;
     }
     if let Some(peer) = peer_with_other_cluster(consensus) {
-        return Some(other_cluster(&config.node_id, peer));
+        return Some(other_cluster(config, peer));
     }
     let describe = |peer: &NodeId| match states.of(peer).error {
         _ if consensus.has_conflicting_data(peer) => format!("{peer} (it has data already)"),
@@ -65,25 +68,30 @@ pub(super) fn awaiting_peers(NodeView { config, replica, states, .. }: NodeView<
         None => peer.to_string(),
     };
     let awaited = consensus.awaited_peers().map(describe).collect::<Vec<_>>().join(", ");
+    let SettingNames { peers, single, .. } = config.setting_names;
     let (why, alternative) = if consensus.configuration().voter_count() == 1 {
-        ("its own data may be outdated", "If its data is the latest, --single runs this node alone")
+        ("its own data may be outdated", format!("If its data is the latest, {single} runs this node alone"))
     } else if consensus.awaited_peers().any(|peer| consensus.has_conflicting_data(peer)) {
-        ("it is new", "Ask the nodes that have data why they do not add this one")
+        ("it is new", "Ask the nodes that have data why they do not add this one".to_owned())
     } else {
-        ("one of them may have data", "To start without one, remove it from --peers on all nodes")
+        ("one of them may have data", format!("To start without one, remove it from {peers} on all nodes"))
     };
-    let detail = format!("This node waits for all of its --peers, because {why}: {awaited}");
-    let advice = format!("Start all nodes with the same --peers. {alternative}.");
+    let detail = Detail::this_node(format!("waits for all of its {peers}, because {why}: {awaited}"));
+    let advice = format!("Start all nodes with the same {peers}. {alternative}.");
     (!awaited.is_empty()).then(|| Reason::about(&config.node_id, "awaiting_peers", detail, advice))
 }
 
 /// Explains a sole voter that has not led since its start, so it may not have applied its whole log.
-fn other_cluster(node_id: &NodeId, peer: &NodeId) -> Reason {
-    let detail =
-        format!("This node and {peer} are in --peers together, but have the data of different clusters");
+fn other_cluster(config: &Config, peer: &NodeId) -> Reason {
+    let node_id = &config.node_id;
+    let SettingNames { peers, single, .. } = config.setting_names;
+    let detail = Detail::this_node(format!(
+        "and {peer} are in {peers} together, but have the data of different clusters"
+    ));
     let advice = format!(
-        "{TWO_CLUSTERS_ADVICE}. Stale reads of {node_id} can lack its last writes: to save all its data, \
-         restart it with --single on an unused port, and take a backup."
+        "{}. Stale reads of {node_id} can lack its last writes: to save all its data, restart it with \
+         {single} on an unused port, and take a backup.",
+        two_clusters_advice(config)
     );
     Reason::about(node_id, "separate_cluster", detail, advice)
 }
@@ -91,8 +99,9 @@ fn other_cluster(node_id: &NodeId, peer: &NodeId) -> Reason {
 /// Explains a member that does not vote, because its cluster was recovered without it.
 pub(super) fn recovered_elsewhere(consensus: &Consensus) -> Option<Reason> {
     let peer = consensus.recovered_voter().filter(|_| consensus.leader().is_none())?;
-    let detail =
-        format!("This node takes no part in elections, because {peer} was recovered into a new cluster");
+    let detail = Detail::this_node(format!(
+        "takes no part in elections, because {peer} was recovered into a new cluster"
+    ));
     let advice = format!(
         "To keep the new cluster, stop this node, move its data directory aside, and start it again. To keep \
          the old one, stop {peer}, and restart this node. Each may have acknowledged writes that the other \
@@ -126,12 +135,13 @@ pub(super) fn standalone(NodeView { config, replica, held_promotion, .. }: NodeV
     }
     let names = peers.iter().map(|id| id.as_str()).collect::<Vec<_>>().join(", ");
     let addresses = peers.iter().map(|id| address_of(config, consensus, id)).collect::<Vec<_>>().join(",");
-    let restart = format!("restart {node_id} with --join {addresses} instead of --single or --peers");
+    let SettingNames { join, single, peers: peer_list, .. } = config.setting_names;
+    let restart = format!("restart {node_id} with {join} {addresses} instead of {single} or {peer_list}");
     let (detail, advice) = if consensus.holds_promotions() {
         (
             format!("{names} cannot vote while {node_id} runs as a single node: {restart}"),
             format!(
-                "First start each of them that is not running, with --join {}. They vote after the restart, \
+                "First start each of them that is not running, with {join} {}. They vote after the restart, \
                  and until then the cluster tolerates no failure.",
                 config.advertised()
             ),

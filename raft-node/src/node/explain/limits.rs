@@ -25,12 +25,7 @@ pub(super) fn store(view: NodeView<'_>) -> Option<Reason> {
     } else {
         return None;
     };
-    Some(Reason {
-        code: "near_limit",
-        detail,
-        node_id: None,
-        advice: "Remove keys, or raise the limit on every node. A full store refuses writes that make it \
-            larger. To see what fills it, open Keys and then Tree in the dashboard (/#/keys?view=tree)."
-            .to_owned(),
-    })
+    let advice = "Remove keys, or raise the limit on every node. A full store refuses writes that make it \
+        larger. To see what fills it, open Keys and then Tree in the dashboard (/#/keys?view=tree).";
+    Some(Reason::new("near_limit", detail, advice))
 }

@@ -7,6 +7,7 @@ use raft_core::replica::Replica;
 use raft_core::types::{Incarnation, LogIndex, NodeId};
 
 use super::{Reason, others};
+use crate::api::explanation::Detail;
 use crate::settings::config::{Config, documented_cluster, split_address};
 
 /// Advice for a member that has lost its data.
@@ -40,49 +41,49 @@ pub(super) fn standing(
     let (code, detail, advice) = match (admission.standing(), admission.suspended()) {
         (AdmissionState::Admitted, _) => return None,
         (AdmissionState::Waiting { .. }, _) if let Some(peer) = admission.awaited_by() => {
-            let detail = format!(
-                "This node's data directory is new, and {peer} belongs to a cluster that has this node as a \
-                 member"
-            );
+            let detail = Detail::this_nodes(format!(
+                "data directory is new, and {peer} belongs to a cluster that has this node as a member"
+            ));
             let gone = "If that cluster is permanently lost, restart this node.";
             ("not_admitted", detail, format!("{}. {gone}", wiped_advice(admission)))
         }
         (_, Some(SuspensionReason::AddedAgain)) => {
             let detail = "This member was added to the cluster again, and waits to be admitted";
-            ("not_admitted", detail.to_owned(), ADMISSION_ADVICE.to_owned())
+            ("not_admitted", detail.to_owned().into(), ADMISSION_ADVICE.to_owned())
         }
         (AdmissionState::Suspended { peer }, _) => {
             let detail = format!("This member's disk was rolled back: {peer} knows of later writes");
-            ("went_back", detail, format!("{ROLLBACK_ADVICE}."))
+            ("went_back", detail.into(), format!("{ROLLBACK_ADVICE}."))
         }
         (_, Some(SuspensionReason::RolledBack)) => {
             let detail = "This member's disk was rolled back, and the member waits to be admitted again";
-            ("went_back", detail.to_owned(), format!("{ROLLBACK_ADVICE}."))
+            ("went_back", detail.to_owned().into(), format!("{ROLLBACK_ADVICE}."))
         }
         // `waiting` explains this.
         (AdmissionState::Waiting { .. }, None) if consensus.is_waiting_to_be_added() => return None,
         // Its log comes from a leader, so the cluster has formed already.
         (AdmissionState::Waiting { .. }, None) if consensus.configuration_index() > LogIndex::ZERO => {
-            let detail = "This node's data directory is new, and the node is joining a cluster";
-            ("not_admitted", detail.to_owned(), format!("{ADMISSION_ADVICE} {JOINING_ADVICE}"))
+            let detail = Detail::this_nodes("data directory is new, and the node is joining a cluster");
+            ("not_admitted", detail, format!("{ADMISSION_ADVICE} {JOINING_ADVICE}"))
         }
         (AdmissionState::Waiting { .. }, None) if needed == 0 => {
-            let detail = "This node is about to bootstrap a cluster, unless it discovers one that it belongs \
-                to";
-            ("not_admitted", detail.to_owned(), "No action is needed.".to_owned())
+            let detail = Detail::this_node(
+                "is about to bootstrap a cluster, unless it discovers one that it belongs to",
+            );
+            ("not_admitted", detail, "No action is needed.".to_owned())
         }
         (AdmissionState::Waiting { witnesses }, None) if witnesses.len() >= needed => {
-            let detail = "This node's data directory is new, and the node waits to be admitted";
-            ("not_admitted", detail.to_owned(), ADMISSION_ADVICE.to_owned())
+            let detail = Detail::this_nodes("data directory is new, and the node waits to be admitted");
+            ("not_admitted", detail, ADMISSION_ADVICE.to_owned())
         }
         (AdmissionState::Waiting { witnesses }, None) => {
             let missing: Vec<_> = others(consensus).filter(|peer| !witnesses.contains(*peer)).collect();
             let hint = if witnesses.is_empty() { default_peers_hint(config) } else { String::new() };
-            let detail = format!(
-                "This node's data directory is new, so it is waiting for {} more of these members: {}{hint}",
+            let detail = Detail::this_nodes(format!(
+                "data directory is new, so it is waiting for {} more of these members: {}{hint}",
                 missing.len(),
                 names(&missing)
-            );
+            ));
             // The hint has already said which to start.
             let stopped = missing.into_iter().filter(|peer| hint.is_empty() && !is_refusing(peer));
             ("not_admitted", detail, formation_advice(consensus, &stopped.collect::<Vec<_>>()))
@@ -90,7 +91,7 @@ pub(super) fn standing(
         (AdmissionState::Wiped { peer, known }, None) => {
             let evidence = wiped_evidence(config, replica, peer, *known);
             let detail = format!("This member has lost its data: {evidence}");
-            ("wiped", detail, format!("{}.", wiped_advice(admission)))
+            ("wiped", detail.into(), format!("{}.", wiped_advice(admission)))
         }
     };
     Some(Reason::about(&config.node_id, code, detail, advice))
@@ -133,8 +134,9 @@ fn default_peers_hint(config: &Config) -> String {
     let commands: Vec<String> = peers
         .filter_map(|(id, address)| Some(format!("`raft-server {id} {}`", split_address(address).ok()?.1)))
         .collect();
+    let single = config.setting_names.single;
     format!(
-        ". Start these default peers, for example with {}, or run this node alone with --single",
+        ". Start these default peers, for example with {}, or run this node alone with {single}",
         commands.join(" and ")
     )
 }

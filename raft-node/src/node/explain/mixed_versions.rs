@@ -7,20 +7,22 @@ use raft_core::types::{Level, NodeId};
 
 use super::{NodeView, Reason, others};
 use crate::machine::RunningObject;
+use crate::settings::config::Config;
 
 /// Returns a remark for the summary if a member holds the cluster version back. The operator asked for that,
 /// or is upgrading, so it is not a problem, and raises no alert.
-pub(super) fn held_version(consensus: &Consensus) -> Option<String> {
+pub(super) fn held_version(config: &Config, consensus: &Consensus) -> Option<String> {
+    let setting = config.setting_names.max_cluster_version;
     let level = consensus.level();
     if level >= consensus.supported_level() {
         return (level < Level::LATEST)
-            .then(|| format!(" (the cluster version is held at {level} by --max-cluster-version)"));
+            .then(|| format!(" (the cluster version is held at {level} by {setting})"));
     }
     let holds = |id: &&NodeId| consensus.level_of(id) == Some(level);
     let holders: Vec<&str> = others(consensus).filter(holds).map(NodeId::as_str).collect();
     (!holders.is_empty()).then(|| {
         format!(
-            " (the cluster version is held at {level} by --max-cluster-version or an older release on {})",
+            " (the cluster version is held at {level} by {setting} or an older release on {})",
             holders.join(", ")
         )
     })
@@ -35,6 +37,6 @@ pub(super) fn different_code(view: NodeView<'_>, object: &RunningObject) -> Opti
         let codes: Vec<_> = members.iter().map(|(id, code)| format!("{id} has {code:016x}")).collect();
         let detail = format!("Members run different code for {}: {}", object.name(), codes.join(", "));
         let advice = "This is normal during a deployment. Otherwise, deploy the same code on every member.";
-        Reason { code: "code_differs", detail, node_id: None, advice: advice.to_owned() }
+        Reason::new("code_differs", detail, advice)
     })
 }

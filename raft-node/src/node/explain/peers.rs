@@ -1,12 +1,14 @@
 //! Explains what other members refuse, and which of them are behind.
 
+use raft_common::system::setting_names::SettingNames;
 use raft_core::consensus::progress::Progress;
 use raft_core::consensus::{AdmissionState, Consensus, Refusal};
 use raft_core::message::{HelloRejection, VoteRefusal};
 use raft_core::replica::Replica;
 use raft_core::types::{NodeId, Time};
 
-use super::{Reason, TWO_CLUSTERS_ADVICE};
+use super::{Reason, two_clusters_advice};
+use crate::api::explanation::Detail;
 use crate::node::transport::{Duplicate, LinkStates};
 use crate::node::{members, quorum_loss, status};
 use crate::settings::config::Config;
@@ -14,25 +16,28 @@ use crate::settings::config::Config;
 /// A follower that is this many entries behind is mentioned.
 const LAG_THRESHOLD: u64 = 10_000;
 
-const NEW_NAME_ADVICE: &str = "move its data directory aside, and start it under a new name with --join";
+fn new_name_advice(config: &Config) -> String {
+    format!("move its data directory aside, and start it under a new name with {}", config.setting_names.join)
+}
 
 /// Explains that another process uses this data directory or a copy of it.
 pub(super) fn duplicate(node_id: &NodeId, states: &LinkStates) -> Option<Reason> {
     let warning = Duplicate::warning(node_id, &states.duplicate(node_id)?.address);
-    let detail = format!("This node has a duplicate process: {warning}");
+    let detail = Detail::this_node(format!("has a duplicate process: {warning}"));
     let advice = "Stop the other process. This one continues normally.";
     Some(Reason::about(node_id, "duplicate", detail, advice))
 }
 
 /// Explains a process that uses the name of a running member, with another data directory.
-pub(super) fn second_process(peer: &NodeId, states: &LinkStates) -> Option<Reason> {
+pub(super) fn second_process(config: &Config, peer: &NodeId, states: &LinkStates) -> Option<Reason> {
     let address = states.duplicate(peer)?.address;
     let detail = format!(
         "A second process runs as {peer}, at {address}, with another data directory than the member's"
     );
     let advice = format!(
         "Stop that process and disable its service: with an empty data directory, it takes the member's \
-         place when that restarts. To add its host to the cluster, {NEW_NAME_ADVICE}."
+         place when that restarts. To add its host to the cluster, {}.",
+        new_name_advice(config)
     );
     Some(Reason::about(peer, "duplicate", detail, advice))
 }
@@ -45,9 +50,10 @@ pub(super) fn superseded(config: &Config, consensus: &Consensus, peer: &NodeId) 
         "The process at {host} runs as {peer} with a superseded data directory, and cannot become the \
          member again: the cluster has continued with {peer} at {address}"
     );
+    let replace = config.setting_names.replace;
     let advice = format!(
-        "Stop that process. If its host is to take the member's place, {NEW_NAME_ADVICE} and --replace \
-         {peer}."
+        "Stop that process. If its host is to take the member's place, {} and {replace} {peer}.",
+        new_name_advice(config)
     );
     Some(Reason::about(peer, "unwelcome", detail, advice))
 }
@@ -59,10 +65,11 @@ pub(super) fn unwelcome(
     refusal: &Refusal,
 ) -> Option<Reason> {
     let address = members::address_of(config, consensus, peer);
+    let SettingNames { join, peers, .. } = config.setting_names;
     let advice = match refusal {
         Refusal::Here { .. } if quorum_loss::is_in_later_cluster(consensus, peer) => format!(
             "{peer} belongs to a cluster with its new data directory, perhaps a recovered one. To add this \
-             node to that cluster, start it with --join {address}."
+             node to that cluster, start it with {join} {address}."
         ),
         Refusal::Here { .. } => format!(
             "While a quorum runs without {peer}, no action is needed: {peer} gets its data from them."
@@ -72,20 +79,21 @@ pub(super) fn unwelcome(
             AdmissionState::Wiped { .. } => return None,
             _ => format!(
                 "Wait a moment: {peer} may learn of this data directory from the leader. If this lasts, the \
-                 data directory is superseded, so stop this node. To use it again, {NEW_NAME_ADVICE}."
+                 data directory is superseded, so stop this node. To use it again, {}.",
+                new_name_advice(config)
             ),
         },
         Refusal::There(HelloRejection::OtherCluster { .. }) => format!(
-            "{TWO_CLUSTERS_ADVICE}. If the clusters are meant to be separate, both use the address \
-             {address}: correct --peers."
+            "{}. If the clusters are meant to be separate, both use the address {address}: correct {peers}.",
+            two_clusters_advice(config)
         ),
         // `removed` explains this.
         Refusal::There(HelloRejection::Removed { .. }) => return None,
         Refusal::There(HelloRejection::OtherMembers { .. }) => {
-            "Start all nodes with the same --peers.".to_owned()
+            format!("Start all nodes with the same {peers}.")
         }
     };
-    let detail = format!("This node has a peer mismatch with {peer}: {refusal}");
+    let detail = Detail::this_node(format!("has a peer mismatch with {peer}: {refusal}"));
     Some(Reason::about(peer, "unwelcome", detail, advice))
 }
 

@@ -7,6 +7,7 @@ use raft_core::types::NodeId;
 use super::forks::RECOVERY_REPORT_TIME;
 use super::mixed_versions::different_code;
 use super::{NodeView, Reason, diverged_advice, others};
+use crate::api::explanation::Detail;
 use crate::machine::{HUNG_MACHINE_ADVICE, RunningObject, RunningObjects, describe};
 
 /// Advice for a replica that has diverged during a deployment. The replicas with the earlier code may be the
@@ -18,13 +19,13 @@ const ROLLOUT_ADVICE: &str = "\
 pub(super) fn hung(node_id: &NodeId, objects: &RunningObjects) -> Vec<Reason> {
     let reason = |object: &RunningObject| {
         if let Some(error) = object.disk_full() {
-            let detail = format!("This node's object {} waits: {error}", object.name());
+            let detail = Detail::this_nodes(format!("object {} waits: {error}", object.name()));
             let advice = "No acknowledged write is lost. The object continues within a second after you \
                 remove the cause.";
             return Some(Reason::about(node_id, "disk_full", detail, advice));
         }
         let (work, took) = object.calls.hung().filter(|_| object.describe_slow_command().is_none())?;
-        let detail = format!("This node's {}", describe(object.name(), work, took));
+        let detail = Detail::this_nodes(describe(object.name(), work, took));
         Some(Reason::about(node_id, "machine_hung", detail, format!("{HUNG_MACHINE_ADVICE}.")))
     };
     objects.iter().filter_map(reason).collect()
@@ -33,7 +34,11 @@ pub(super) fn hung(node_id: &NodeId, objects: &RunningObjects) -> Vec<Reason> {
 /// Reports the progress of the slow commands and migrations of databases.
 pub(super) fn slow_commands(node_id: &NodeId, objects: &RunningObjects) -> Vec<Reason> {
     let reason = |object: &RunningObject| {
-        let detail = format!("This node's {}", object.describe_slow_command()?);
+        let (work, progress) = object.slow_command()?;
+        let detail = match progress {
+            Some(progress) => Detail::this_nodes(work).quoting(progress),
+            None => Detail::this_nodes(work),
+        };
         let advice = if object.is_preparing() {
             "The object's other commands wait, and its reads continue. Do not restart this node: the next \
              leader would begin again. If a migration makes no progress, roll the release back."
@@ -50,7 +55,8 @@ pub(super) fn slow_commands(node_id: &NodeId, objects: &RunningObjects) -> Vec<R
 pub(super) fn halted(view: NodeView<'_>) -> Vec<Reason> {
     let NodeView { config, replica, objects, .. } = view;
     let reason = |object: &RunningObject| {
-        let detail = format!("This node has halted the object {}: {}", object.name(), object.failure()?);
+        let detail =
+            Detail::this_node(format!("has halted the object {}", object.name())).quoting(object.failure()?);
         let mut advice = format!("No command is lost. {}", healing_advice(replica));
         if let Some(found) = replica.object_divergence() {
             let remedy = match different_code(view, object) {
@@ -67,10 +73,10 @@ pub(super) fn halted(view: NodeView<'_>) -> Vec<Reason> {
 /// Explains that healing has replaced results that callers may have received.
 pub(super) fn overruled(NodeView { config, replica, now, .. }: NodeView<'_>) -> Option<Reason> {
     let (index, _) = replica.overruled_results().filter(|(_, at)| now.since(*at) < RECOVERY_REPORT_TIME)?;
-    let detail = format!(
-        "This node's objects diverged at log index {index}, and the state of the other nodes replaces \
-         theirs: callers may have received results that no longer hold"
-    );
+    let detail = Detail::this_nodes(format!(
+        "objects diverged at log index {index}, and the state of the other nodes replaces theirs: callers \
+         may have received results that no longer hold"
+    ));
     let advice = "Check your data. This node's log names the command: make it deterministic, and change it \
         only in a new version. This report ends after an hour, or when the node restarts.";
     Some(Reason::about(&config.node_id, "results_overruled", detail, advice))
@@ -105,7 +111,8 @@ pub(super) fn failed_upgrades(NodeView { config, replica, objects, .. }: NodeVie
     let advice = "It was rolled back, and commands continue at the old version. Correct the migration or the \
         data, or return to the earlier code. The leader retries at least once a minute.";
     let reason = |(name, version, error): (&str, u32, &str)| {
-        let detail = format!("The upgrade of {name} to version {version} has failed: {error}");
+        let detail =
+            Detail::from(format!("The upgrade of {name} to version {version} has failed")).quoting(error);
         Reason::about(&config.node_id, "upgrade_failed", detail, advice)
     };
     // A halted object does not learn whether a later attempt has succeeded.
@@ -131,11 +138,11 @@ pub(super) fn interrupted_migrations(NodeView { config, replica, .. }: NodeView<
 /// Explains a store that is as far ahead of an object as it may be.
 pub(super) fn store_waits(NodeView { config, replica, objects, .. }: NodeView<'_>) -> Option<Reason> {
     let last = replica.objects().min_by_key(|object| object.applied).filter(|_| replica.is_held_back())?;
-    let detail = format!(
-        "This node's store waits for the object {}, which has applied the log only up to index {}",
+    let detail = Detail::this_nodes(format!(
+        "store waits for the object {}, which has applied the log only up to index {}",
         last.address.name(),
         last.applied
-    );
+    ));
     let remedy = match objects.named(last.address.name()) {
         Some(object) if object.has_failed() => "It continues once the failed object is repaired",
         _ => "Send fewer commands to the object, or make it faster",

@@ -1,6 +1,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
+use raft_common::system::setting_names::SettingNames;
 use raft_core::consensus::{Configuration, Member, MemberRole, Promotion, Timing};
 use raft_core::entry::{Command, Entry, Payload};
 use raft_core::kv::{self, Key, Store, Value};
@@ -157,12 +158,16 @@ fn a_node_that_was_never_added_can_join_even_if_a_newcomer_says_so() {
     let mut replica = receiving(&["a", "c", "d"], [Message::Hello(hello)]);
     replica.use_routes(config.peers.clone());
     let metrics = NodeMetrics::new(Duration::ZERO);
-    let explanation =
-        explained_as(&config, &LinkStates::default(), &metrics, &replica, &RunningObjects::default());
-    let advice = &explanation.reasons[0].advice;
-    assert!(advice.ends_with("restart it with --join h:3,h:4 instead of --peers."), "{advice}");
-    let advice = &with_setting_names(explanation).reasons[0].advice;
-    assert!(advice.ends_with("restart it with `join` h:3,h:4 instead of `peers`."), "{advice}");
+    for (names, end) in [
+        (&SettingNames::FLAGS, "restart it with --join h:3,h:4 instead of --peers."),
+        (&SettingNames::KEYS, "restart it with `join` h:3,h:4 instead of `peers`."),
+    ] {
+        config.setting_names = names;
+        let explanation =
+            explained_as(&config, &LinkStates::default(), &metrics, &replica, &RunningObjects::default());
+        let advice = &explanation.reasons[0].advice;
+        assert!(advice.ends_with(end), "{advice}");
+    }
 }
 
 #[test]

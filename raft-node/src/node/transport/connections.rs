@@ -61,7 +61,8 @@ impl PeerConnections {
         let (sender, incarnation) = watch::channel(incarnation);
         let id = config.node_id.clone();
         let address = config.advertised();
-        let caller = LocalIdentity { id, incarnation, process, address, node_tokens };
+        let setting_names = config.setting_names;
+        let caller = LocalIdentity { id, incarnation, process, address, node_tokens, setting_names };
         PeerConnections {
             caller,
             connector,

@@ -12,9 +12,11 @@ use http_body_util::{BodyExt, Empty, Limited};
 use hyper::header::{AUTHORIZATION, CONNECTION, HOST, UPGRADE};
 use hyper::{Request, StatusCode};
 use hyper_util::rt::TokioIo;
-use raft_common::api::protocol::ErrorCause;
+use raft_client::FailureReason;
+use raft_common::api::protocol::problem_reason;
 use raft_common::network::dns::ResolveError;
 use raft_common::network::tls::{Connector, Stream, describe_rejection};
+use raft_common::system::setting_names::SettingNames;
 use raft_core::consensus::{DiskReport, PeerProcess, PeerRoute};
 use raft_core::replica::Observation;
 use raft_core::types::{ClusterId, Incarnation, Level, NodeId};
@@ -26,7 +28,7 @@ use tokio::time::{sleep, timeout};
 use super::link_state::{ConnectFailureKind, LinkStates, RemotePeer};
 use super::outage_log::OutageLog;
 use super::send::{Disconnect, send_all};
-use super::{DUPLICATE_REASON, PATH, frame, header};
+use super::{PATH, frame, header};
 use crate::machine::SupportedObjects;
 use crate::node::access::NodeTokens;
 use crate::node::inbox::Input;
@@ -56,6 +58,8 @@ pub(super) struct LocalIdentity {
     pub(super) address: String,
     /// The tokens with which the node authenticates as a member without a certificate.
     pub(super) node_tokens: Option<Arc<NodeTokens>>,
+    /// How errors name settings.
+    pub(super) setting_names: &'static SettingNames,
 }
 
 /// Why a connection could not be opened.
@@ -215,9 +219,10 @@ impl PeerDialer {
         let level = connection.end.level;
         let cluster = self.states.level();
         if level < cluster {
+            let setting = self.caller.setting_names.max_cluster_version;
             return Err(DialError::from(format!(
                 "it runs a release that supports cluster versions up to {level}, and the cluster is at \
-                 {cluster}: install the release of the other members on it, and omit --max-cluster-version"
+                 {cluster}: install the release of the other members on it, and omit {setting}"
             )));
         }
         connection.end.objects.check(self.states.objects())?;
@@ -383,12 +388,13 @@ fn describe(error: &io::Error) -> String {
 fn refusal(status: StatusCode, body: &[u8]) -> DialError {
     let problem: Option<serde_json::Value> = serde_json::from_slice(body).ok();
     let field = |name: &str| problem.as_ref().and_then(|problem| problem.get(name)?.as_str());
-    let reason = field("detail").map_or_else(|| format!("HTTP {status}"), ToOwned::to_owned);
-    if ErrorCause::of(&reason) == Some(ErrorCause::TlsRequired) {
+    let detail = field("detail").map_or_else(|| format!("HTTP {status}"), ToOwned::to_owned);
+    let reason = problem_reason(field("code").unwrap_or_default(), field("reason"), &detail);
+    if reason == Some(FailureReason::TlsRequired) {
         return DialError::new(ConnectFailureKind::Tls, "it speaks TLS only, and this node does not use TLS");
     }
-    let is_duplicate = field("reason") == Some(DUPLICATE_REASON);
+    let is_duplicate = reason == Some(FailureReason::Duplicate);
     let obstacle = if is_duplicate { ConnectFailureKind::Duplicate } else { ConnectFailureKind::Refusal };
     let is_forbidden = status == StatusCode::FORBIDDEN;
-    DialError { reason: format!("it refused: {reason}"), obstacle, is_forbidden }
+    DialError { reason: format!("it refused: {detail}"), obstacle, is_forbidden }
 }

@@ -47,6 +47,7 @@ fn handshake() -> String {
         process: 0x0123_4567_89ab_cdef,
         address: "10.0.0.1:12000".to_owned(),
         node_tokens: None,
+        setting_names: Default::default(),
     };
     let dialer = PeerDialer {
         caller,

@@ -42,9 +42,6 @@ pub(crate) type Routes = BTreeMap<NodeId, PeerRoute>;
 /// The path at which connections are opened.
 pub(crate) const PATH: &str = "/raft/stream";
 
-/// The reason of the 409 for a process that uses a copy of a member's data directory.
-pub(crate) const DUPLICATE_REASON: &str = "duplicate";
-
 /// The headers of the request that opens a connection, and of the response.
 pub(crate) mod header {
     use base64::Engine;

@@ -12,7 +12,7 @@ use utoipa::ToSchema;
 use super::ObjectListing;
 use crate::client::{Explanation, Observations, Status, Verdict};
 use crate::node;
-use crate::node::redaction::{redact_history, redact_problem};
+use crate::node::redaction::{Redact, redact_history};
 use crate::server::quota::Quota;
 
 /// Whether a member answers: `unknown` before the first attempt, `silent` if no response comes in time,
@@ -67,14 +67,8 @@ impl MemberView {
     /// Returns the state without the errors of objects.
     pub(crate) fn redacted(&self) -> MemberView {
         let mut view = self.clone();
-        for it in view.status.iter_mut().flat_map(|status| &mut status.problems) {
-            redact_problem(&it.code, &mut it.detail, &mut it.advice, &mut String::new());
-        }
-        if let Some(Explanation { reasons, summary, .. }) = &mut view.why {
-            reasons
-                .iter_mut()
-                .for_each(|it| redact_problem(&it.code, &mut it.detail, &mut it.advice, summary));
-        }
+        view.status.iter_mut().flat_map(|status| &mut status.problems).for_each(Redact::redact);
+        view.why.iter_mut().for_each(Redact::redact);
         view.objects.iter_mut().for_each(ObjectListing::redact);
         view.history.report.iter_mut().map(Arc::make_mut).for_each(redact_history);
         view

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 
 use bytes::Bytes;
 use hyper::header::HeaderValue;
-use raft_common::api::protocol::{OBJECT_HALTED, OBJECT_HEALING, RAFT_REVISION};
+use raft_common::api::protocol::RAFT_REVISION;
 use raft_common::api::rows::push_number;
 use raft_common::api::value::{BytesAs, push_json};
 use serde::Deserialize;
@@ -50,12 +50,10 @@ pub(super) async fn query(call: &mut RequestContext<'_>) -> Result<Response, Pro
 
 /// Tells the client of a halted object whether to wait for this node.
 fn problem(call: &RequestContext<'_>, on: Option<&str>, error: RequestError) -> Problem {
-    let is_halted = call.node.handle().object(on).is_ok_and(|object| object.has_failed());
-    if !is_halted || !matches!(error, RequestError::Failed { .. }) {
-        return error.into();
+    match call.node.handle().halted_object_reason(on, error.classify().code) {
+        Some(reason) => Problem::from(error).with_reason(reason),
+        None => error.into(),
     }
-    let reason = if call.node.handle().objects().expects_healing() { OBJECT_HEALING } else { OBJECT_HALTED };
-    Problem { reason: Some(reason), ..error.into() }
 }
 
 /// Refuses a request if connections get scarce, and its object has more than its share. The callers of an

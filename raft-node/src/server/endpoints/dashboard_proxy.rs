@@ -16,7 +16,6 @@ use tokio::sync::watch::Receiver;
 use super::route::{Route, RouteFlag, RouteHandler};
 use super::router::{self, RouteMatch};
 use crate::api::error::StartError;
-use crate::api::error_class::COMMAND_DIFFERS;
 use crate::client::{Client, ClientError};
 use crate::server::dashboard::{
     Dashboard, DashboardError, DashboardResource, MemberSource, PageSecret, StandaloneDashboard,
@@ -243,9 +242,10 @@ fn problem(error: ClientError) -> Problem {
         ClientError::Problem { code, .. } => Code::named(code).unwrap_or(Code::BadRequest),
         ClientError::Unreachable { .. } | ClientError::NoLeader { .. } => Code::NoLeader,
         ClientError::Timeout { .. } | ClientError::Unknown { .. } => Code::Timeout,
-        ClientError::Protocol { .. } | ClientError::System(_) => Code::Failed,
+        _ => Code::Failed,
     };
-    let reason = matches!(error, ClientError::Problem { status: 422, .. }).then_some(COMMAND_DIFFERS);
+    // A 401 has become a 403, to which its reason does not apply.
+    let reason = error.reason().filter(|_| code != Code::Forbidden);
     let current = match error {
         ClientError::ConditionFailed { current, .. } => Some(current),
         _ => None,
@@ -286,12 +286,13 @@ mod tests {
     fn a_lost_response_stays_a_504() {
         let lost = ClientError::Timeout { maybe_happened: true, failures: Vec::new() };
         assert_eq!(problem(lost).code, Code::Timeout);
-        let refused = ClientError::Problem { code: "too_large".into(), status: 413, detail: "x".into() };
+        let refused = ClientError::problem(413, "too_large", None, "x".into());
         assert_eq!(problem(refused), Problem::new(Code::TooLarge, "x"));
         let unauthorized =
-            ClientError::Problem { code: "unauthorized".into(), status: 401, detail: "x".into() };
+            ClientError::problem(401, "unauthorized", Some(crate::FailureReason::NoToken), "x".into());
         assert_eq!(problem(unauthorized), Problem::new(Code::Forbidden, "x"));
-        let reused = ClientError::Problem { code: "conflict".into(), status: 422, detail: "x".into() };
+        let reused =
+            ClientError::problem(422, "conflict", Some(crate::FailureReason::CommandDiffers), "x".into());
         assert_eq!(problem(reused).status(), 422);
     }
 }

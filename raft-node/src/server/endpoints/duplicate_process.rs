@@ -9,13 +9,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use http_body_util::Empty;
+use raft_client::FailureReason;
 use raft_core::consensus::{NameInUse, PeerProcess, PeerRoute};
 use raft_core::types::{Incarnation, NodeId};
 use tokio::time::timeout;
 
 use crate::machine::SupportedObjects;
 use crate::node::Node;
-use crate::node::transport::{DUPLICATE_REASON, dial, header};
+use crate::node::transport::{dial, header};
 use crate::server::http::problem::{Code, Problem};
 
 /// How long a process may take to respond to a probe. One that has moved or died does not respond at all.
@@ -43,7 +44,7 @@ pub(super) async fn check_name(
                 "{from} runs already, at {address}, with the data directory of which this one is a copy: \
                  stop one of the two. {ADVICE}"
             );
-            Err(Problem { reason: Some(DUPLICATE_REASON), ..Problem::new(Code::Conflict, detail) })
+            Err(Problem::new(Code::Conflict, detail).with_reason(FailureReason::Duplicate))
         }
         Some(NameInUse::ByOtherDisk(address)) => {
             node.links().record_duplicate(from, caller.address.clone());

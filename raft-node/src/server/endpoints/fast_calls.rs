@@ -6,9 +6,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use hyper::StatusCode;
 use hyper::header::HeaderValue;
+use raft_common::api::protocol::MAX_TIMEOUT_MS;
 use raft_common::api::protocol::frames::{CallHead, Step};
 use raft_common::api::protocol::percent::{self, Plus};
-use raft_common::api::protocol::{ErrorCause, MAX_TIMEOUT_MS};
 use tokio::time::Instant;
 
 use super::dispatch::{Api, as_utf8};
@@ -19,7 +19,7 @@ use crate::node::access::Credentials;
 use crate::node::{ClientId, Consistency, Item, Key, ReadOptions, Sequence, SessionStep, WriteOptions};
 use crate::server::http::handler::CallResponse;
 use crate::server::http::input::{self, MediaType};
-use crate::server::http::problem::{Code, Problem};
+use crate::server::http::problem::Problem;
 use crate::server::http::response::Body;
 
 const PATH: &str = "/api/raw/";
@@ -118,8 +118,7 @@ async fn try_respond(
     match call {
         FastCall::Get(key, options) => {
             let item = read(api, &node, key.clone(), *options).await?;
-            let Item { value, revision } =
-                item.ok_or_else(|| Problem::new(Code::NotFound, ErrorCause::KeyNotSet.text()))?;
+            let Item { value, revision } = item.ok_or_else(Problem::key_not_set)?;
             let reservation = api.budgets.responses.take(value.len())?;
             let (media, data) = raw(value);
             Ok(success(media, Some(revision.0), Body::from(data).holding(reservation)))

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use hyper::StatusCode;
 use hyper::header::{ETAG, HeaderValue, X_CONTENT_TYPE_OPTIONS};
-use raft_common::api::protocol::{ErrorCause, RAFT_REVISION};
+use raft_common::api::protocol::RAFT_REVISION;
 use raft_common::api::rows::{push_number, push_written};
 use raft_common::api::value::{BytesAs, push_json, push_string};
 use raft_core::kv::{Attach, Operation, Set};
@@ -18,7 +18,7 @@ use crate::node::{
     WriteOptions, Written,
 };
 use crate::server::http::input::{self, MediaType};
-use crate::server::http::problem::{Code, Problem};
+use crate::server::http::problem::Problem;
 use crate::server::http::query::Query;
 use crate::server::http::response::{self, Body, Response};
 use crate::server::memory_budget::SMALL_BODY_BYTES;
@@ -168,7 +168,7 @@ pub(super) async fn get(call: &RequestContext<'_>) -> Result<Response, Problem> 
 pub(super) async fn raw_get(call: &RequestContext<'_>) -> Result<Response, Problem> {
     let (key, options) = read_request(call)?;
     let Some(Item { value, revision }) = read(call.api, call.node, key, options).await? else {
-        return Err(Problem::new(Code::NotFound, ErrorCause::KeyNotSet.text()));
+        return Err(Problem::key_not_set());
     };
     if input::is_known(call.headers(), revision.0) {
         return Ok(not_modified(revision.0));

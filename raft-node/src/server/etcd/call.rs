@@ -256,7 +256,7 @@ impl Call {
             grace: Duration::ZERO,
         };
         write.send(attempt).await.map_err(|error| match error {
-            NumberedWriteError::NotSent => RequestError::NoLeader { reason: error.to_string() },
+            NumberedWriteError::NotSent => RequestError::no_leader(error),
             NumberedWriteError::System(error) => error.into(),
             NumberedWriteError::Request(error) => error,
         })
@@ -348,7 +348,7 @@ impl Backend for Call {
     }
 
     fn max_txn_ops(&self) -> usize {
-        self.node.handle().options().max_txn_ops.unwrap_or(raft_etcd::DEFAULT_MAX_TXN_OPS)
+        self.node.handle().config().max_txn_ops.unwrap_or(raft_etcd::DEFAULT_MAX_TXN_OPS)
     }
 
     fn max_txn_range_bytes(&self) -> usize {

@@ -4,7 +4,7 @@
 //! unknown gets one of etcd's timeouts.
 
 use raft_client::FailureCode;
-use raft_common::api::protocol::ErrorCause;
+use raft_client::FailureReason;
 use raft_core::consensus::ChangeRefused;
 use raft_core::replica::TaskRefused;
 use raft_etcd::{Code, Error};
@@ -28,9 +28,7 @@ impl From<RequestError> for Error {
             RequestError::StoreFull { .. } => Error::NO_SPACE,
             RequestError::LevelTooLow(_) => Error::NOT_CAPABLE,
             RequestError::TooManyWatchers { .. } => Error::new(Code::ResourceExhausted, error.to_string()),
-            RequestError::Unauthorized { reason } if ErrorCause::of(&reason) == Some(ErrorCause::NoToken) => {
-                Error::USER_EMPTY
-            }
+            RequestError::Unauthorized { cause: Some(FailureReason::NoToken), .. } => Error::USER_EMPTY,
             error => match error.classify().code {
                 FailureCode::NoLeader => Error::NO_LEADER,
                 FailureCode::OutcomeUnknown => Error::TIMEOUT_LEADER_FAILED,
@@ -97,7 +95,7 @@ mod tests {
         use RequestError::*;
         let reason = String::new;
         for (error, status, code, etcd) in [
-            (NoLeader { reason: reason() }, 503, "no_leader", Error::NO_LEADER),
+            (RequestError::no_leader("x"), 503, "no_leader", Error::NO_LEADER),
             (Unknown, 504, "outcome_unknown", Error::TIMEOUT_LEADER_FAILED),
             (FailedMeanwhile { reason: reason() }, 504, "outcome_unknown", Error::TIMEOUT_LEADER_FAILED),
             (TaskUnknown, 504, "outcome_unknown", Error::TIMEOUT),

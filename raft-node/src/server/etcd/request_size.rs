@@ -3,11 +3,11 @@
 
 use raft_etcd::Error;
 
-use crate::settings::ServerOptions;
+use crate::settings::config::MAX_TXN_OPS;
 
 /// The maximum number of conditions and operations in a transaction, nested ones included, and of objects and
 /// arrays in a JSON request.
-const MAX_ELEMENTS: usize = ServerOptions::MAX_TXN_OPS;
+const MAX_ELEMENTS: usize = MAX_TXN_OPS;
 /// The approximate memory of one of them.
 const ELEMENT_BYTES: usize = 1 << 10;
 /// The maximum nesting of transactions. The protobuf decoder accepts no more.

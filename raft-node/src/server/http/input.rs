@@ -8,6 +8,7 @@ use hyper::header::{
     CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE, HeaderName, IF_MATCH, IF_NONE_MATCH,
     TRANSFER_ENCODING,
 };
+use raft_client::FailureReason;
 use raft_common::api::protocol::{IDEMPOTENCY_ANSWERED_BELOW, IDEMPOTENCY_KEY, IDEMPOTENCY_SEQUENCE};
 use raft_common::api::value::{self, InvalidJson};
 use raft_core::kv::{Comparison, Condition, Keys, Operand};
@@ -17,7 +18,7 @@ use utoipa::ToSchema;
 
 use super::body::RequestBody;
 use super::json::{any_value, parse};
-use super::problem::{Code, ENCODED, Problem};
+use super::problem::{Code, Problem};
 use crate::node::{ClientId, Key, Sequence, SessionStep, Value};
 
 #[derive(Deserialize)]
@@ -228,7 +229,7 @@ fn plain_body(headers: &HeaderMap) -> Result<(), Problem> {
             if codings.any(|coding| !coding.is_empty() && !coding.eq_ignore_ascii_case(plain.as_bytes())) {
                 let detail = format!("the body has the {name} {value:?}: send it without compression");
                 return Err(Problem {
-                    reason: Some(ENCODED),
+                    reason: Some(FailureReason::Encoded),
                     ..Problem::new(Code::UnsupportedMediaType, detail)
                 });
             }

@@ -5,14 +5,15 @@ use std::borrow::Cow;
 use bytes::Bytes;
 use hyper::StatusCode;
 use hyper::header::{ACCEPT_ENCODING, ALLOW, CONTENT_TYPE, HeaderValue, RETRY_AFTER, WWW_AUTHENTICATE};
-use raft_client::FailureCode;
+use raft_client::{FailureCode, FailureReason};
 use raft_common::api::protocol::PROBLEM_TYPE;
+use raft_common::api::protocol::previous_release::KEY_NOT_SET;
 use serde::Serialize;
 use serde_json::value::RawValue;
 
 use super::response::{Body, Response};
 use crate::api::error::RequestError;
-use crate::api::error_class::{COMMAND_DIFFERS, ErrorClass};
+use crate::api::error_class::ErrorClass;
 use crate::record::RecordingError;
 use crate::server::memory_budget::MemoryError;
 
@@ -84,7 +85,7 @@ pub(crate) struct Problem {
     pub(crate) code: Code,
     pub(crate) detail: Cow<'static, str>,
     /// Distinguishes causes that share a code, if programs need to.
-    pub(crate) reason: Option<&'static str>,
+    pub(crate) reason: Option<FailureReason>,
     /// The allowed methods, for status 405.
     pub(crate) allow: Option<String>,
     /// The key as it is, for status 412: JSON.
@@ -93,9 +94,6 @@ pub(crate) struct Problem {
 
 /// What a caller can do after a write with an unknown outcome.
 const REPEAT: &str = "repeat it with the same Idempotency-Key to make it happen once";
-
-/// The reason of a 415 for a compressed body.
-pub(crate) const ENCODED: &str = "encoded";
 
 #[derive(Serialize)]
 struct Document<'a> {
@@ -120,6 +118,14 @@ impl Problem {
         Problem::new(Code::BadRequest, detail)
     }
 
+    pub(crate) fn key_not_set() -> Problem {
+        Problem::new(Code::NotFound, KEY_NOT_SET).with_reason(FailureReason::KeyNotSet)
+    }
+
+    pub(crate) fn with_reason(self, reason: FailureReason) -> Problem {
+        Problem { reason: Some(reason), ..self }
+    }
+
     pub(crate) fn too_large(what: &str, size: usize, limit: usize) -> Problem {
         Problem::new(Code::TooLarge, format!("{what} has {size} bytes: at most {limit} are accepted"))
     }
@@ -128,7 +134,7 @@ impl Problem {
     pub(crate) fn status(&self) -> u16 {
         match self.reason {
             // Many clients repeat a request after 409, which cannot help here.
-            Some(COMMAND_DIFFERS) => 422,
+            Some(FailureReason::CommandDiffers) => 422,
             _ => self.code.status(),
         }
     }
@@ -149,7 +155,7 @@ impl Problem {
         let kind = format!("{PROBLEM_TYPE}{code}");
         let current = self.current.as_deref().and_then(|current| serde_json::from_str(current).ok());
         let detail = &*self.detail;
-        let reason = self.reason;
+        let reason = self.reason.map(FailureReason::as_str);
         let document = Document { kind: &kind, title, status, detail, code, reason, current };
         serde_json::to_vec(&document).expect("encoding strings into memory")
     }
@@ -171,7 +177,7 @@ impl Problem {
         if matches!(status, StatusCode::SERVICE_UNAVAILABLE | StatusCode::TOO_MANY_REQUESTS) {
             headers.insert(RETRY_AFTER, HeaderValue::from_static("1"));
         }
-        if self.reason == Some(ENCODED) {
+        if self.reason == Some(FailureReason::Encoded) {
             headers.insert(ACCEPT_ENCODING, HeaderValue::from_static("identity"));
         }
         if let Some(allow) = self.allow.as_deref().and_then(|allow| HeaderValue::from_str(allow).ok()) {
@@ -212,20 +218,12 @@ impl From<FailureCode> for Code {
             FailureCode::NoLeader => Code::NoLeader,
             FailureCode::DiskFull => Code::DiskFull,
             FailureCode::ShuttingDown => Code::ShuttingDown,
-            FailureCode::Failed => Code::Failed,
             FailureCode::Timeout
             | FailureCode::OutcomeUnknown
             | FailureCode::Interrupted
             | FailureCode::ResultLost => Code::Timeout,
-            // Only clients and starting nodes fail like this.
-            FailureCode::Config
-            | FailureCode::Listen
-            | FailureCode::DataDirectory
-            | FailureCode::Damaged
-            | FailureCode::System
-            | FailureCode::Unreachable
-            | FailureCode::Protocol
-            | FailureCode::Forked => Code::Failed,
+            // `Failed`, and the codes that only clients and starting nodes have.
+            _ => Code::Failed,
         }
     }
 }
@@ -266,7 +264,7 @@ mod tests {
     #[test]
     fn every_failure_has_its_status_and_code() {
         let table = [
-            (RequestError::NoLeader { reason: "x".into() }, 503, "no_leader"),
+            (RequestError::no_leader("x"), 503, "no_leader"),
             (RequestError::Unknown, 504, "timeout"),
             (RequestError::FailedMeanwhile { reason: "x".into() }, 504, "timeout"),
             (RequestError::ReadTimeout, 504, "timeout"),

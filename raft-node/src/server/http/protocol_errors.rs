@@ -3,7 +3,8 @@
 //! hyper answers invalid HTTP with a status only, and does not know about the time limits.
 
 use hyper::StatusCode;
-use raft_common::api::protocol::ErrorCause;
+use raft_client::FailureReason;
+use raft_common::api::protocol::previous_release::TLS_REQUIRED;
 
 use super::problem::{Code, PROBLEM_JSON, Problem};
 use super::request_limits::{RequestLimits, RequestPart};
@@ -47,7 +48,7 @@ pub(super) fn unreadable() -> Vec<u8> {
 
 /// Returns the response to a request without TLS, where it is required.
 pub(super) fn needs_tls() -> Vec<u8> {
-    let problem = Problem::bad_request(ErrorCause::TlsRequired.text());
+    let problem = Problem::bad_request(TLS_REQUIRED).with_reason(FailureReason::TlsRequired);
     closing_response(StatusCode::BAD_REQUEST, &problem)
 }
 

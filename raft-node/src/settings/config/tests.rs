@@ -76,9 +76,9 @@ fn invalid_settings_are_refused_with_a_remedy() {
         change(&mut config);
         config.validate().unwrap_err().to_string()
     };
-    assert!(refusal(&|c| c.node_id = NodeId::new("x").unwrap()).contains("--peers"));
-    assert!(refusal(&|c| c.port = 1).contains("--advertise"));
-    assert!(refusal(&|c| c.host = "0.0.0.0".into()).contains("--insecure"));
+    assert!(refusal(&|c| c.node_id = NodeId::new("x").unwrap()).contains("`peers`"));
+    assert!(refusal(&|c| c.port = 1).contains("`advertise`"));
+    assert!(refusal(&|c| c.host = "0.0.0.0".into()).contains("`insecure`"));
     assert!(refusal(&|c| c.storage = Storage::Directory("~/raft".into())).contains("in full"));
     assert!(refusal(&|c| c.max_value_bytes = 0).contains("max_value_bytes"));
     assert!(refusal(&|c| c.record_mib = MAX_RECORD_MIB + 1).contains("record_mib"));

@@ -156,21 +156,21 @@ const ROWS: &[Row] = &[
         given: ["yes", "0", "true"],
         bad: "perhaps",
         default: "false",
-        place: |s| s.builder.options().tls_members_by_host.to_string(),
+        place: |s| s.builder.config().tls_members_by_host.to_string(),
     },
     Row {
         name: "tls-common-name-auth",
         given: ["yes", "0", "true"],
         bad: "perhaps",
         default: "false",
-        place: |s| s.builder.options().tls_common_name_auth.to_string(),
+        place: |s| s.builder.config().tls_common_name_auth.to_string(),
     },
     Row {
         name: "metrics-address",
         given: ["a:1", "a:2", "a:3"],
         bad: "a",
         default: "",
-        place: |s| s.builder.options().metrics_address.clone().unwrap_or_default(),
+        place: |s| s.builder.config().metrics_address.clone().unwrap_or_default(),
     },
     Row {
         name: "max-cluster-version",
@@ -178,7 +178,7 @@ const ROWS: &[Row] = &[
         bad: "0",
         default: "",
         place: |s| {
-            s.builder.options().max_cluster_version.map(|version| version.to_string()).unwrap_or_default()
+            s.builder.config().max_cluster_version.map(|version| version.to_string()).unwrap_or_default()
         },
     },
     Row {
@@ -186,7 +186,7 @@ const ROWS: &[Row] = &[
         given: ["a", "b", "c"],
         bad: "a b",
         default: "",
-        place: |s| s.builder.options().replace.as_ref().map(ToString::to_string).unwrap_or_default(),
+        place: |s| s.builder.config().replace.as_ref().map(ToString::to_string).unwrap_or_default(),
     },
     Row {
         name: "token-file",
@@ -279,7 +279,7 @@ const ROWS: &[Row] = &[
         given: ["1", "1024", "65536"],
         bad: "65537",
         default: "",
-        place: |s| s.builder.options().max_txn_ops.map(|limit| limit.to_string()).unwrap_or_default(),
+        place: |s| s.builder.config().max_txn_ops.map(|limit| limit.to_string()).unwrap_or_default(),
     },
     Row {
         name: "max-keys",
@@ -412,7 +412,7 @@ fn flag_then_environment_then_file_then_default() {
 #[test]
 fn a_timeout_that_is_given_is_fixed_even_at_its_default_value() {
     let is_fixed =
-        |flags, variables, file| settings(flags, variables, file).unwrap().builder.options().fixed_timing;
+        |flags, variables, file| settings(flags, variables, file).unwrap().builder.config().fixed_timing;
     assert!(!is_fixed(&[("request-timeout", "5s")], &[], ""));
     assert!(is_fixed(&[("election-timeout-min", "150")], &[], ""));
     assert!(is_fixed(&[], &[("RAFT_ELECTION_TIMEOUT_MAX", "300")], ""));

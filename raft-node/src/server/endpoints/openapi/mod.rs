@@ -258,8 +258,8 @@ mod tests {
     }
 
     fn explanation() -> Explanation {
-        let reason = Reason { code: "lagging", detail: "x".into(), node_id: None, advice: "y".into() };
-        Explanation { ok: false, summary: "x".into(), reasons: vec![reason] }
+        let reason = Reason::new("lagging", "x".to_owned(), "y");
+        Explanation { ok: false, summary: "x".into(), headline: None, reasons: vec![reason] }
     }
 
     #[test]

@@ -31,13 +31,12 @@ pub(crate) async fn start(
     let peers: BTreeMap<NodeId, String> = ids.iter().cloned().zip(addresses).collect();
     let mut nodes = Vec::new();
     for (id, port) in ids.into_iter().zip(ports) {
-        nodes.push(start(Config {
-            port,
-            peers: peers.clone(),
-            record_mib: 0,
-            timing,
-            ..Config::for_tests(id)
-        })?);
+        let mut config = Config::for_tests(id);
+        config.port = port;
+        config.peers = peers.clone();
+        config.record_mib = 0;
+        config.timing = timing;
+        nodes.push(start(config)?);
     }
     for node in &nodes {
         while node.ready(Duration::from_secs(1)).await.is_err() {
