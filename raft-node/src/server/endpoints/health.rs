@@ -95,9 +95,9 @@ pub(super) async fn health(call: &RequestContext<'_>) -> Result<Response, Proble
 /// `GET /metrics`.
 pub(super) async fn metrics(call: &RequestContext<'_>) -> Result<Response, Problem> {
     let status = call.node.status_report().await.status;
-    let text = open_metrics(call.node.handle(), &status, Some(call.api), resident_bytes());
     let format = Format::accepted(call.headers());
-    let mut response = response::ok(format.media_type(), format.write(text));
+    let text = render_metrics(call.node.handle(), &status, Some(call.api), resident_bytes(), format);
+    let mut response = response::ok(format.media_type(), text);
     response.headers_mut().insert(VARY, HeaderValue::from_static("accept"));
     Ok(response)
 }
@@ -108,23 +108,28 @@ impl Node {
     pub async fn metrics(&self) -> String {
         let source = self.metrics_source();
         let status = self.status().await;
-        let text = match source {
+        match source {
             Some(source) => source.render(&status),
-            None => open_metrics(self, &status, None, None),
-        };
-        Format::PlainText.write(text)
+            None => render_metrics(self, &status, None, None, Format::PlainText),
+        }
     }
 }
 
 impl MetricsSource for Api {
     fn render(&self, status: &Status) -> String {
         // The program reports its memory itself, and no metric may come twice.
-        open_metrics(&self.node, status, Some(self), None)
+        render_metrics(&self.node, status, Some(self), None, Format::PlainText)
     }
 }
 
-/// Returns the metrics as OpenMetrics. There is no `api` just after the start, and after the end.
-fn open_metrics(node: &Node, status: &Status, api: Option<&Api>, resident: Option<u64>) -> String {
+/// Returns the text of the metrics. There is no `api` just after the start, and after the end.
+fn render_metrics(
+    node: &Node,
+    status: &Status,
+    api: Option<&Api>,
+    resident: Option<u64>,
+    format: Format,
+) -> String {
     let observed = MetricsInput {
         status,
         limits: &api.map(|api| api.limits(status)).unwrap_or_default(),
@@ -140,5 +145,5 @@ fn open_metrics(node: &Node, status: &Status, api: Option<&Api>, resident: Optio
         is_refused: node.acceptor().problem().is_some(),
         resident,
     };
-    observed.render()
+    observed.render(format)
 }
