@@ -138,6 +138,7 @@ impl FailureCode {
 
     /// Whether the cluster is unavailable for now, as [`Failure::is_retryable`] asks.
     #[must_use]
+    #[doc(hidden)]
     pub fn is_outage(self) -> bool {
         use FailureCode::{DiskFull, NoLeader, OutcomeUnknown, Overloaded, Timeout, Unreachable};
         matches!(self, DiskFull | NoLeader | OutcomeUnknown | Overloaded | Timeout | Unreachable)
@@ -145,6 +146,7 @@ impl FailureCode {
 
     /// Whether the request is not at fault, so that it may succeed later or on another node.
     #[must_use]
+    #[doc(hidden)]
     pub fn is_transient(self) -> bool {
         use FailureCode::{Failed, Protocol, ShuttingDown, System};
         self.is_outage() || matches!(self, Failed | Protocol | ShuttingDown | System)

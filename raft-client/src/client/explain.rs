@@ -39,6 +39,7 @@ impl ClusterStatus {
     }
 
     /// The statuses of the nodes that responded.
+    #[doc(hidden)]
     pub fn observations(&self) -> Observations<'_> {
         self.responses().map(|(_, status)| status).collect()
     }
@@ -48,6 +49,7 @@ impl ClusterStatus {
     ///
     /// # Errors
     /// `InvalidInput`, with the endpoints of each cluster.
+    #[doc(hidden)]
     pub fn check_single_id(&self) -> Result<(), ClientError> {
         self.check_single_id_among(|_| true)
     }
@@ -128,6 +130,7 @@ impl Client {
     /// `InvalidInput` if the endpoints belong to two clusters that both have a leader, or if a member runs
     /// twice: copies of a cluster have the same ID. Different address lists prove nothing, because of
     /// proxies.
+    #[doc(hidden)]
     pub async fn check_single_cluster(&self, cluster: &ClusterStatus) -> Result<(), ClientError> {
         let observations = cluster.observations();
         cluster.check_single_id_among(|status| observations.leader_of(status).is_some())?;
