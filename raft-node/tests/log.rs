@@ -12,7 +12,7 @@ use raft_node::blocking::{Call, LockOptions, Node};
 use raft_node::machine::Machine;
 
 /// The limit for anything that a test expects to happen.
-const TIMEOUT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_mins(1);
 
 static LOG: Mutex<Vec<u8>> = Mutex::new(Vec::new());
 
@@ -48,7 +48,7 @@ fn only_a_lost_lock_is_logged_and_only_once() {
     capture_log();
     let node = start("solo");
     let store = node.store();
-    let options = LockOptions::default().ttl(Duration::from_secs(600));
+    let options = LockOptions::default().ttl(Duration::from_mins(10));
     let names = ["noticed", "dropped", "released", "stopped"];
     let [noticed, dropped, released, stopped] = names.map(|name| store.lock(name, options.clone()).unwrap());
     store.delete(noticed.key()).unwrap();

@@ -1,6 +1,5 @@
 //! `raft-server <NODE_ID> <PORT>`: runs a node until a signal arrives or the node fails.
 
-use std::convert::Infallible;
 use std::io::Read;
 use std::thread;
 use std::time::Duration;
@@ -141,7 +140,7 @@ fn start(builder: NodeBuilder) -> oneshot::Receiver<Result<Node, StartError>> {
 }
 
 /// Logs when the node first serves data. Test fixtures for etcd wait for this text.
-async fn log_readiness(node: &Node) -> Infallible {
+async fn log_readiness(node: &Node) -> ! {
     let mut changes = node.leadership();
     while let Some(leadership) = changes.next().await {
         if leadership.leader_id.is_some() && node.ready(Duration::MAX).await.is_ok() {

@@ -1,5 +1,6 @@
 //! `raft-ffi/tests/queue.c` tests the descriptor and the ends of queues, nodes and clients.
 
+use std::assert_matches;
 use std::time::Instant;
 
 use raft_node::NodeBuilder;
@@ -11,7 +12,7 @@ use tokio::net::TcpSocket;
 
 use super::*;
 
-const TEST_TIMEOUT: Duration = Duration::from_secs(60);
+const TEST_TIMEOUT: Duration = Duration::from_mins(1);
 
 fn node() -> Arc<Node> {
     let mut config = Config::for_tests("solo".parse().unwrap());
@@ -72,7 +73,7 @@ fn the_calls_on_a_key_keep_their_order() {
             let event = until(|| queue.take_completion());
             match outcome(event.output) {
                 Outcome::Found(item) => assert_eq!(item.value.len(), event.tag),
-                other => assert!(matches!(other, Outcome::Written(_)), "{other:?}"),
+                other => assert_matches!(other, Outcome::Written(_)),
             }
         }
         until(|| queue.order.is_empty().then_some(()));
@@ -188,6 +189,6 @@ fn a_watch_that_begins_without_a_leader_waits_for_one() {
         NodeBuilder::new(configs[1].clone()).start_blocking(Machine::store(), Call::default()).unwrap();
     for queue in &queues {
         let event = until(|| queue.take_completion().filter(|event| event.output.is_ok() || !event.more));
-        assert!(matches!(event.output, Ok(Output::Changes(_))), "{:?}", event.output);
+        assert_matches!(event.output, Ok(Output::Changes(_)));
     }
 }

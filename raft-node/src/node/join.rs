@@ -14,7 +14,7 @@ use crate::client::{Client, ClientConfig, ClientError, Member, NewMember, Status
 use crate::settings::config::Config;
 
 /// The timeout for one request. The response comes once this node has caught up and can vote.
-const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
+const JOIN_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// The interval between attempts.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -288,6 +288,8 @@ async fn refusal(client: &Client, wanted: &NewMember, error: &ClientError, names
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use crate::NodeBuilder;
     use crate::machine::Machine;
@@ -317,7 +319,7 @@ mod tests {
         let old = both.authenticator().own_tokens()[..1].to_vec();
         let client_with_old = Client::over(asked.clone(), both.connector().clone(), old).unwrap();
         let refused = client_with_old.add_member(&wanted).await.unwrap_err();
-        assert!(matches!(refused, ClientError::Problem { status: 401, .. }), "{refused}");
+        assert_matches!(refused, ClientError::Problem { status: 401, .. });
         let client = client(&both, asked.endpoints, asked.timeout).unwrap();
         client.add_member(&wanted).await.unwrap();
         let views = client.status_of_all().await;

@@ -169,7 +169,7 @@ mod tests {
         let of_leader = |leader: &Consensus| {
             let followers = leader.leadership().map(|leadership| leadership.progress().keys().cloned());
             let is_missed =
-                |peer: &NodeId| silence(leader, peer, Duration::from_secs(3600), cluster.now).is_some();
+                |peer: &NodeId| silence(leader, peer, Duration::from_hours(1), cluster.now).is_some();
             followers.into_iter().flatten().filter(is_missed).collect::<Vec<_>>()
         };
         cluster.members().flat_map(of_leader).collect()

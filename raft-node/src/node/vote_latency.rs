@@ -258,7 +258,7 @@ pub(super) mod tests {
             cluster.run(better.election_timeout_max * 4);
             let leader = cluster.leader();
             assert!(leader.is_some(), "{round_trip:?}: nobody leads with {better:?}");
-            cluster.run(Duration::from_secs(60));
+            cluster.run(Duration::from_mins(1));
             assert_eq!(cluster.leader(), leader, "{round_trip:?}");
         }
         assert_eq!(timing_for(Duration::from_secs(20)), None, "beyond what is allowed");

@@ -9,7 +9,7 @@ use raft_node::{App, Config};
 use serde::{Deserialize, Serialize};
 
 /// The limit for anything that a test expects to happen. A passing test never waits that long.
-pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
+pub(crate) const TIMEOUT: Duration = Duration::from_mins(1);
 
 /// A state machine for tests that need only the store, or ignore the results of its commands.
 #[derive(Default, Serialize, Deserialize)]

@@ -3,6 +3,7 @@
 mod listings;
 mod writes;
 
+use std::assert_matches;
 use std::io::{Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
 use std::time::Duration;
@@ -470,7 +471,7 @@ fn the_recording_comes_as_a_stream() {
         assert!(bytes > 500, "{bytes}");
         let readers = [node.node.recording().await.unwrap(), node.node.recording().await.unwrap()];
         let busy = node.client().recording().await.unwrap_err();
-        assert!(matches!(busy, ClientError::Problem { status: 429, .. }), "{busy:?}");
+        assert_matches!(busy, ClientError::Problem { status: 429, .. });
         drop(readers);
         assert!(node.client().recording().await.is_ok());
     });

@@ -177,6 +177,8 @@ pub fn present<'a, D: Deserializer<'a>>(from: D) -> Result<Option<&'a RawValue>,
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     fn read(text: &str) -> Value {
@@ -209,7 +211,7 @@ mod tests {
         assert_eq!(read(" { \"$base64\" : \"\" }"), Value::Bytes(Bytes::new()));
         for json in ["{\"$base64\":\"AP8\"}", "{\"$base64\":\"!!\"}", "{\"$base64\":\"AP8=\",\"x\":1}", "{}"]
         {
-            assert!(matches!(read(json), Value::Json(_)), "{json}");
+            assert_matches!(read(json), Value::Json(_), "{json}");
         }
     }
 

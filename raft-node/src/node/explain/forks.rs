@@ -11,7 +11,7 @@ use crate::api::explanation::Detail;
 use crate::settings::config::Config;
 
 /// How long a node reports that it has readmitted a rolled-back quorum.
-pub(super) const RECOVERY_REPORT_TIME: Duration = Duration::from_secs(3600);
+pub(super) const RECOVERY_REPORT_TIME: Duration = Duration::from_hours(1);
 
 /// Reports that the cluster has continued from this node's log after a rollback.
 pub(in crate::node) fn rollback_recovered(consensus: &Consensus, now: Time) -> Option<Reason> {

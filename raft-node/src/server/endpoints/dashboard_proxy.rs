@@ -35,7 +35,7 @@ use crate::server::memory_budget::{DEFAULT_BUDGET_BYTES, LISTING_BYTES, MemoryBu
 use crate::settings::config::{self, Limits};
 
 /// How long a node may take for the snapshot of a backup, and for each part of it.
-const BACKUP_TIMEOUT: Duration = Duration::from_secs(60);
+const BACKUP_TIMEOUT: Duration = Duration::from_mins(1);
 
 impl StandaloneDashboard {
     /// Serves until `shutdown` becomes true or its sender is dropped. Call it in a tokio runtime with I/O and

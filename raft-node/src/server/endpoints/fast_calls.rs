@@ -143,6 +143,8 @@ fn success(media: MediaType, revision: Option<u64>, body: Body) -> CallResponse 
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     fn get(target: &str) -> CallHead<'_> {
@@ -159,7 +161,7 @@ mod tests {
         let read = |call: &CallHead<'_>| FastCall::read(call, &Bytes::from_static(b"1"));
         let is_key = |key: &Key| key.as_str() == "a/b é";
         let target = "/api/raw/a%2Fb%20%C3%A9?consistency=linearizable";
-        assert!(matches!(read(&get(target)), Some(FastCall::Get(key, _)) if is_key(&key)));
+        assert_matches!(read(&get(target)), Some(FastCall::Get(key, _)) if is_key(&key));
         match read(&put("/api/raw/a%2Fb%20%C3%A9")) {
             Some(FastCall::Set(key, MediaType::Json, body, options)) => {
                 let sequence = Sequence::Number { number: 2, answered_below: 1 };

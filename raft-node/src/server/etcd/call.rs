@@ -89,8 +89,8 @@ fn duration(text: &[u8]) -> Option<Duration> {
     let (unit, digits) = text.split_last()?;
     let count: u32 = std::str::from_utf8(digits).ok().filter(|digits| digits.len() <= 8)?.parse().ok()?;
     let unit = match unit {
-        b'H' => Duration::from_secs(3600),
-        b'M' => Duration::from_secs(60),
+        b'H' => Duration::from_hours(1),
+        b'M' => Duration::from_mins(1),
         b'S' => Duration::from_secs(1),
         b'm' => Duration::from_millis(1),
         b'u' => Duration::from_micros(1),
