@@ -185,7 +185,7 @@ def test_the_reference_lists_all_reasons() -> None:
     def names(path: str, pattern: str) -> set[str]:
         return set(re.findall(pattern, (REPOSITORY / path).read_text(), re.MULTILINE))
 
-    reasons = names("raft-common/src/failure/reason.rs", r'^    \w+ = "(\w+)",$')
+    reasons = names("raft-common/src/api/protocol/reason.rs", r'^    \w+ = "(\w+)",$')
     assert reasons == names("docs/reference/errors.md", r"^\| `\w+` \| `([a-z_]+)` \| (?!Cause and)")
     # A node finds the reasons of the core by their names.
     for path in ("raft-core/src/task.rs", "raft-core/src/members/change.rs"):

@@ -1,8 +1,6 @@
 //! The errors that programs get from nodes and clients, and that other languages translate. Each has a code
 //! for programs and a message for people, and says whether a write may have happened.
 
-mod reason;
-
 use bytes::Bytes;
 use raft_core::kv::{KeyValue, Refusal, Store};
 use raft_core::types::InvalidNodeId;
@@ -11,7 +9,7 @@ use crate::api::requests::InvalidRequest;
 use crate::api::rows::Row;
 use crate::api::value::InvalidJson;
 
-pub use reason::FailureReason;
+pub use crate::api::protocol::FailureReason;
 
 /// Why a call on a node or a client failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -3,12 +3,13 @@
 pub mod frames;
 pub mod percent;
 pub mod previous_release;
+mod reason;
 
 use std::time::Duration;
 
 use hyper::header::HeaderName;
 
-use crate::failure::FailureReason;
+pub use reason::FailureReason;
 
 /// Identifies a write, or the session of a numbered write, so that a retry is idempotent.
 pub const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");

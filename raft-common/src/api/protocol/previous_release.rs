@@ -3,7 +3,7 @@
 //! This release sends a field for each of them, and prefers it. The next one can delete this file, and then
 //! reword these messages. Do not extend it.
 
-use crate::failure::FailureReason;
+use super::FailureReason;
 
 // Clients and nodes of 0.13.0 recognize errors by these beginnings.
 
