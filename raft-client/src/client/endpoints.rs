@@ -9,6 +9,7 @@ use raft_common::system::background::Spawner;
 use raft_fork::sync::{Mutex, RwLock};
 use tokio::time::Instant;
 
+use super::api_request::ApiRequest;
 use super::connection::Endpoint;
 use super::discovery::Discovery;
 use super::error::ClientError;
@@ -18,6 +19,10 @@ use crate::client::Token;
 /// How long the client considers the cluster slow. Meanwhile it hedges later, so that the cluster does not
 /// get every request several times.
 const SLOW_CLUSTER_PERIOD: Duration = Duration::from_secs(10);
+
+/// How long calls must be cancelled without any response until the client prefers another endpoint. A write
+/// that goes there can overtake a cancelled one that is still in transit.
+const MIN_SILENCE: Duration = Duration::from_millis(50);
 
 /// The endpoints, and which of them to try first.
 #[derive(Debug)]
@@ -32,6 +37,8 @@ pub(super) struct Endpoints {
     /// The tokens for endpoints that have none of their own.
     tokens: Vec<Token>,
     preferred: AtomicUsize,
+    /// The beginning of the first call that was cancelled since the last response.
+    silent_since: Mutex<Option<Instant>>,
     /// Set if the first endpoint is on this host.
     pub(super) local: OnceLock<LocalEndpoint>,
     /// Until when the client considers the cluster slow, and hedges later.
@@ -75,6 +82,7 @@ impl Endpoints {
             connector,
             tokens,
             preferred: AtomicUsize::new(0),
+            silent_since: Mutex::default(),
             local: OnceLock::new(),
             slow_until: Mutex::default(),
             discovery: Discovery::default(),
@@ -124,6 +132,20 @@ impl Endpoints {
     /// Sets the endpoint to try first, unless another call has replaced `current` meanwhile.
     pub(super) fn prefer_instead_of(&self, current: usize, position: usize) {
         let _ = self.preferred.compare_exchange(current, position, Ordering::Relaxed, Ordering::Relaxed);
+    }
+
+    /// Records that a call was cancelled. Returns whether the preferred endpoint may hang.
+    pub(super) fn record_cancellation(&self, began: Instant) -> bool {
+        let mut silent_since = self.silent_since.lock();
+        let since = silent_since.unwrap_or(began).min(began);
+        let may_hang = since.elapsed() >= MIN_SILENCE;
+        *silent_since = if may_hang { None } else { Some(since) };
+        may_hang
+    }
+
+    /// Records that a call got its response. A node without a leader still responds to stale reads.
+    pub(super) fn record_response(&self, request: &ApiRequest<'_>) {
+        self.silent_since.lock().take_if(|_| !request.is_stale_read());
     }
 
     /// The endpoint with this address.

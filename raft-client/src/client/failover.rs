@@ -48,12 +48,21 @@ impl Endpoints {
             }
         }
         let preferred = self.preferred();
-        // Rotate the preferred endpoint if the call ends without a response or is cancelled. Otherwise a
-        // caller with a short timeout might never get past an endpoint that hangs.
-        let rotate_on_drop = CallOnDrop(Some(move || self.prefer_instead_of(preferred, retry.latest() + 1)));
+        // Rotate the preferred endpoint if calls end without a response. Otherwise a caller with a short
+        // timeout might never get past an endpoint that hangs.
+        let rotate = move || self.prefer_instead_of(preferred, retry.latest() + 1);
+        let began = Instant::now();
+        let on_cancel = CallOnDrop(Some(move || {
+            let may_hang = self.record_cancellation(began);
+            if may_hang {
+                rotate();
+            }
+        }));
         let done = FailoverCall { endpoints: self, preferred, local: None, request, retry }.run().await;
-        if !matches!(done, Err(ClientError::Timeout { .. } | ClientError::Unreachable { .. })) {
-            std::mem::forget(rotate_on_drop);
+        std::mem::forget(on_cancel);
+        match done {
+            Err(ClientError::Timeout { .. } | ClientError::Unreachable { .. }) => rotate(),
+            _ => self.record_response(request),
         }
         done
     }
