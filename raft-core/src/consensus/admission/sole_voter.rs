@@ -71,7 +71,7 @@ impl Consensus {
         configuration.members().any(|(id, _)| *id != self.id)
     }
 
-    fn has_other_voters(&self, configuration: &Configuration) -> bool {
+    pub(in super::super) fn has_other_voters(&self, configuration: &Configuration) -> bool {
         configuration.members().any(|(id, _)| *id != self.id && configuration.votes(id))
     }
 }
