@@ -95,9 +95,9 @@ pub(super) async fn health(call: &RequestContext<'_>) -> Result<Response, Proble
 /// `GET /metrics`.
 pub(super) async fn metrics(call: &RequestContext<'_>) -> Result<Response, Problem> {
     let status = call.node.status_report().await.status;
+    let text = open_metrics(call.node.handle(), &status, Some(call.api), resident_bytes());
     let format = Format::accepted(call.headers());
-    let text = render_metrics(call.node.handle(), &status, Some(call.api), resident_bytes(), format);
-    let mut response = response::ok(format.media_type(), text);
+    let mut response = response::ok(format.media_type(), format.write(text));
     response.headers_mut().insert(VARY, HeaderValue::from_static("accept"));
     Ok(response)
 }
@@ -108,28 +108,23 @@ impl Node {
     pub async fn metrics(&self) -> String {
         let source = self.metrics_source();
         let status = self.status().await;
-        match source {
+        let text = match source {
             Some(source) => source.render(&status),
-            None => render_metrics(self, &status, None, None, Format::PlainText),
-        }
+            None => open_metrics(self, &status, None, None),
+        };
+        Format::PlainText.write(text)
     }
 }
 
 impl MetricsSource for Api {
     fn render(&self, status: &Status) -> String {
         // The program reports its memory itself, and no metric may come twice.
-        render_metrics(&self.node, status, Some(self), None, Format::PlainText)
+        open_metrics(&self.node, status, Some(self), None)
     }
 }
 
-/// Returns the text of the metrics. There is no `api` just after the start, and after the end.
-fn render_metrics(
-    node: &Node,
-    status: &Status,
-    api: Option<&Api>,
-    resident: Option<u64>,
-    format: Format,
-) -> String {
+/// Returns the metrics as OpenMetrics. There is no `api` just after the start, and after the end.
+fn open_metrics(node: &Node, status: &Status, api: Option<&Api>, resident: Option<u64>) -> String {
     let observed = MetricsInput {
         status,
         limits: &api.map(|api| api.limits(status)).unwrap_or_default(),
@@ -145,5 +140,5 @@ fn render_metrics(
         is_refused: node.acceptor().problem().is_some(),
         resident,
     };
-    observed.render(format)
+    observed.render()
 }

@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use raft_core::types::NodeId;
 
 use super::limit_metrics::{self, LimitUsage};
-use super::metrics_format::Format;
 use super::request_metrics::RequestMetrics;
 use super::scrape::{MetricsScrape, sample};
 use crate::api::metrics::NodeMetrics;
@@ -38,8 +37,8 @@ pub(super) struct MetricsInput<'a> {
 }
 
 impl MetricsInput<'_> {
-    /// Returns the text of `/metrics`.
-    pub(super) fn render(&self, format: Format) -> String {
+    /// Returns the text of `/metrics` in the OpenMetrics format.
+    pub(super) fn render(&self) -> String {
         let mut scrape = MetricsScrape::default();
         self.requests.add_to(&mut scrape, self.etcd_calls);
         self.add_node_metrics(&mut scrape);
@@ -60,7 +59,7 @@ impl MetricsInput<'_> {
         if let Some(bytes) = self.resident {
             scrape.memory(bytes);
         }
-        format.encode(&scrape.finish())
+        scrape.finish()
     }
 
     fn add_node_metrics(&self, scrape: &mut MetricsScrape) {

@@ -1,11 +1,12 @@
 //! The two text formats of metrics. The request's `Accept` header selects one.
 
+use std::collections::HashSet;
+
 use hyper::HeaderMap;
 use hyper::header::ACCEPT;
-use prometheus_client::encoding::{prometheus_text, text};
-use prometheus_client::registry::Registry;
 
 const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+const PLAIN_TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 /// A text format of metrics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,27 +41,41 @@ impl Format {
     pub(super) fn media_type(self) -> &'static str {
         match self {
             Format::OpenMetrics => OPEN_METRICS,
-            Format::PlainText => prometheus_text::CONTENT_TYPE,
+            Format::PlainText => PLAIN_TEXT,
         }
     }
 
-    /// Returns the text of these metrics.
-    pub(super) fn encode(self, registry: &Registry) -> String {
-        let mut encoded = String::with_capacity(32 << 10);
-        // Writing to a `String` cannot fail.
-        let _ = match self {
-            Format::OpenMetrics => text::encode(&mut encoded, registry),
-            Format::PlainText => prometheus_text::encode(&mut encoded, registry),
-        };
-        encoded
+    /// Converts OpenMetrics text to this format.
+    pub(super) fn write(self, open: String) -> String {
+        match self {
+            Format::OpenMetrics => open,
+            Format::PlainText => plain(&open),
+        }
     }
+}
+
+/// Adds `_total` to the names of counters in comments, and removes the end marker.
+fn plain(open: &str) -> String {
+    let types = open.lines().filter_map(|line| line.strip_prefix("# TYPE "));
+    let counters: HashSet<&str> = types.filter_map(|kind| kind.strip_suffix(" counter")).collect();
+    let mut text = String::with_capacity(open.len() + 64);
+    for line in open.lines().filter(|line| *line != "# EOF") {
+        let described = ["# HELP ", "# TYPE "].iter().find_map(|kind| {
+            let (name, rest) = line.strip_prefix(kind)?.split_once(' ')?;
+            counters.contains(name).then_some([kind, name, "_total ", rest])
+        });
+        match described {
+            Some(parts) => text.extend(parts),
+            None => text.push_str(line),
+        }
+        text.push('\n');
+    }
+    text
 }
 
 #[cfg(test)]
 mod tests {
     use hyper::header::HeaderValue;
-    use prometheus_client::metrics::counter::ConstCounter;
-    use prometheus_client::metrics::gauge::ConstGauge;
 
     use super::*;
 
@@ -93,14 +108,11 @@ mod tests {
 
     #[test]
     fn in_plain_text_a_counter_has_one_name() {
-        let mut registry = Registry::default();
-        registry.register("a", "Of a", ConstCounter::new(1_u64));
-        registry.register("a_b", "Of a and b", ConstGauge::new(2_u64));
-        let open = "# HELP a Of a.\n# TYPE a counter\na_total 1\n\
+        let open = "# HELP a Of a.\n# TYPE a counter\na_total{b=\"c\"} 1\n\
                     # HELP a_b Of a and b.\n# TYPE a_b gauge\na_b 2\n# EOF\n";
-        let plain = "# HELP a_total Of a.\n# TYPE a_total counter\na_total 1\n\
+        let plain = "# HELP a_total Of a.\n# TYPE a_total counter\na_total{b=\"c\"} 1\n\
                      # HELP a_b Of a and b.\n# TYPE a_b gauge\na_b 2\n";
-        assert_eq!(Format::PlainText.encode(&registry), plain);
-        assert_eq!(Format::OpenMetrics.encode(&registry), open);
+        assert_eq!(Format::PlainText.write(open.to_owned()), plain);
+        assert_eq!(Format::OpenMetrics.write(open.to_owned()), open);
     }
 }

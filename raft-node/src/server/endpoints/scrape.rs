@@ -1,8 +1,9 @@
-//! Collects the values of the metrics at one moment.
+//! Collects the values of the metrics at one moment, and writes them as OpenMetrics.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
+use prometheus_client::encoding::text::encode;
 use prometheus_client::encoding::{EncodeMetric, MetricEncoder};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
@@ -54,8 +55,11 @@ impl MetricsScrape {
         self.add(name, help, Labelled(MetricType::Counter, samples.collect()));
     }
 
-    pub(super) fn finish(self) -> Registry {
-        self.0
+    pub(super) fn finish(self) -> String {
+        let mut text = String::with_capacity(32 << 10);
+        // Writing to a `String` cannot fail.
+        let _ = encode(&mut text, &self.0);
+        text
     }
 }
 

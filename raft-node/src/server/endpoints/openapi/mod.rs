@@ -102,7 +102,6 @@ mod tests {
     };
     use crate::server::endpoints::limit_metrics::LimitUsage;
     use crate::server::endpoints::metrics::MetricsInput;
-    use crate::server::endpoints::metrics_format::Format;
     use crate::server::endpoints::request_metrics::RequestMetrics;
     use crate::server::http::problem::Code;
 
@@ -332,7 +331,7 @@ mod tests {
             expires: Some(1_806_552_097),
             is_refused: true,
         };
-        let text = observed.render(Format::OpenMetrics);
+        let text = observed.render();
         for line in [
             "raft_http_requests_total{method=\"POST\",route=\"/api/set\",status=\"2xx\"} 1",
             "raft_http_requests_total{method=\"other\",route=\"other\",status=\"4xx\"} 1",
