@@ -1,4 +1,4 @@
-"""A follower whose objects diverge one after another heals both. One whose object blocks needs bounded memory."""
+"""A follower heals two objects that diverge in a row, and needs bounded memory while one blocks."""
 
 import contextlib
 import signal

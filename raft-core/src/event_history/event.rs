@@ -23,7 +23,7 @@ pub struct HistoryRecord {
     /// The server's term at that time.
     pub term: Term,
     /// How many events the record represents.
-    pub count: u64,
+    pub count: u32,
     /// When the first of them happened.
     pub first_us: u64,
     /// The event, or the last of its repeats.

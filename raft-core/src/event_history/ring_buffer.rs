@@ -56,7 +56,7 @@ impl HistoryBuffer {
         };
         if let Some(merged) = self.place_to_merge(&note).and_then(|place| self.notes.remove(place)) {
             note.id = merged.id;
-            note.count += merged.count;
+            note.count = note.count.saturating_add(merged.count);
             note.first_us = merged.first_us;
         } else if self.notes.len() == MAX_HISTORY_RECORDS {
             self.notes.pop_front();
