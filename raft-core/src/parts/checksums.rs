@@ -70,7 +70,7 @@ impl CompositeMachine {
         self.recent_checksums().filter_map(difference).collect()
     }
 
-    /// Describes the earliest of the differences from a peer's checksums, with these in place of state hashes.
+    /// Describes the earliest difference from a peer's checksums, with these in place of state hashes.
     pub(crate) fn describe_first(
         &self,
         parts: &PartDifferences,

@@ -372,7 +372,7 @@ bugs! {
     HealingLosesResponses,
     /// A follower adopts the state hash of a snapshot without comparing the objects that have kept running.
     HealingHidesDivergence,
-    /// A follower keeps all entries in memory while its store waits for an object (`replica/log_readback.rs`).
+    /// A follower evicts no entry while its store waits for an object (`replica/log_readback.rs`).
     BlockedFollowerKeepsLog,
     /// A follower evicts the removal of the object for which its store waits, and never finds it.
     EvictedRemovalMissed,
