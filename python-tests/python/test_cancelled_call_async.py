@@ -157,3 +157,15 @@ def test_an_overridden_method_runs_on_a_thread(node: RaftNode) -> None:
         asyncio.run(call_async(operator.delitem, client, "k"))
         with pytest.raises(KeyError):
             asyncio.run(call_async(operator.delitem, client, "k"))
+
+
+def test_a_task_can_wait_for_a_lock_that_it_has_handed_to_another(node: RaftNode) -> None:
+    async def main() -> None:
+        assert await call_async(lock.acquire)
+        assert not await call_async(lock.acquire, timeout=0)
+        asyncio.get_running_loop().call_later(0.1, lock.release)
+        assert await call_async(lock.acquire, timeout=TIMEOUT)
+        lock.release()
+
+    lock = Lock(node, "job")
+    asyncio.run(main())
