@@ -5,10 +5,11 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from raft_harness.cli import raft_server
+from raft_harness.cli import raft_server, run_client
 from raft_harness.cli_fixtures import Cli
 from raft_harness.ports import free_ports
 from raft_harness.process import clean_environment
+from raft_harness.python_binding import solo
 
 INDENTED = '{\r\n  "a": [\n1,\r"two\\nlines"]\n}'
 ON_ONE_LINE = '{    "a": [ 1, "two\\nlines"] }'
@@ -70,3 +71,15 @@ def test_a_huge_file_in_a_setting_is_refused(arguments: str, tmp_path: Path) -> 
     done = raft_server(*arguments.replace("PORT", str(port)).split(), directory=tmp_path)
     assert "huge" in done.one_line_error()
     assert "more than 16 MiB" in done.err
+
+
+@pytest.mark.parametrize(
+    ("limit", "reason"), [({"max_keys": 1}, "store_full"), ({"max_value_bytes": 10}, None)]
+)
+def test_a_refused_import_has_a_code_and_a_reason(tmp_path: Path, limit, reason) -> None:
+    file = tmp_path / "keys.json"
+    file.write_text(json.dumps([{"key": key, "value": "x" * 20} for key in "ab"]))
+    with solo(**limit) as node:
+        refused = run_client(node.address, "-o", "json", "import", str(file))
+    error = json.loads(refused.err)
+    assert (refused.code, error["code"], error["reason"]) == (2, "too_large", reason)

@@ -66,3 +66,8 @@ def test_python_notices_an_omitted_read_in_a_nested_transaction(node: RaftNode) 
         node.txn([], [nested])
     assert applied.value.maybe_happened
     assert applied.value.code == "result_lost"
+
+
+def test_the_json_of_the_cli_has_the_code_of_an_applied_transaction(node: RaftNode) -> None:
+    applied = run_client(node.address, "-o", "json", "txn", json.dumps({"then": [*READS, WRITE]}))
+    assert (applied.code, json.loads(applied.err)["code"]) == (2, "result_lost")

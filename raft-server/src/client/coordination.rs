@@ -12,7 +12,7 @@ use super::args::{CoordinationCommand, OutputFormat, RequestOptions};
 use super::stdio::{fail_with_json, print, read_document};
 use super::value_type::ValueType;
 use super::{format, leases, lock, queues, watch};
-use crate::failure::Failure;
+use crate::failure::{EXIT_USAGE, Failure};
 use crate::path_expansion;
 
 /// Executes a coordination command.
@@ -73,7 +73,7 @@ async fn transact(store: &Store, source: &OsStr, must_succeed: bool) -> Result<(
     let response = store.request(Request::Post { path: "/api/txn", json: &json }).await?;
     if let Some(failure) = omitted_read(&response) {
         // The exit codes for an unknown outcome and for a failed condition would invite a retry.
-        return fail_with_json(OutputFormat::Json, response, Failure::usage(failure));
+        return fail_with_json(OutputFormat::Json, response, Failure::of_call(EXIT_USAGE, &failure));
     }
     if must_succeed && !serde_json::from_str(&response).is_ok_and(|Response { succeeded }| succeeded) {
         let failure = Failure::general("a condition of the transaction does not hold");

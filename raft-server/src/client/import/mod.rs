@@ -15,6 +15,7 @@ use raft_node::core::kv::KEY_OVERHEAD;
 use raft_node::core::snapshot::{MAX_HEADER_BYTES, Reader, SnapshotError};
 use raft_node::machine::Bytes;
 use raft_node::store::{Consistency, Store, Txn};
+use raft_node::{FailureCode, FailureReason};
 
 use super::args::{ImportArgs, OutputFormat};
 use super::stdio::{open, print, unreadable};
@@ -120,7 +121,10 @@ async fn validate<'a>(
                     continue;
                 }
                 (Err(failure), _) if failure.code.is_transient() => return Err(failure.into()),
-                (Err(failure), [record]) => return Err(Failure::usage(format!("{record}: {failure}"))),
+                (Err(failure), [record]) => {
+                    let refusal = Failure::usage(format!("{record}: {failure}"));
+                    return Err(refusal.caused_by(failure.code, failure.reason));
+                }
                 (Err(_), _) => {}
             }
         }
@@ -158,9 +162,10 @@ async fn check_quota(
         let value_bytes = if if_absent { record.value.len() } else { old.value_bytes };
         bytes = bytes.saturating_sub(record.key.len() + value_bytes + KEY_OVERHEAD as usize);
     }
-    match (keys, bytes) {
-        (0, 0) => Ok(()),
-        (0, _) => Err(Failure::usage(format!("the store would exceed --max-store-mib by {bytes} bytes"))),
-        _ => Err(Failure::usage(format!("the store would exceed --max-keys by {keys}"))),
-    }
+    let message = match (keys, bytes) {
+        (0, 0) => return Ok(()),
+        (0, _) => format!("the store would exceed --max-store-mib by {bytes} bytes"),
+        _ => format!("the store would exceed --max-keys by {keys}"),
+    };
+    Err(Failure::usage(message).caused_by(FailureCode::TooLarge, Some(FailureReason::StoreFull)))
 }
