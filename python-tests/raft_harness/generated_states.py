@@ -14,7 +14,7 @@ from datetime import datetime, timedelta, timezone
 from decimal import Decimal
 from fractions import Fraction
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 import pydantic
 from raft_py import replicated
@@ -31,6 +31,12 @@ class Tally:
 
     def __init__(self) -> None:
         self.value: Any = 0
+
+
+class Position(NamedTuple):
+    """No snapshot can contain it."""
+
+    offset: int
 
 
 class Cents:
@@ -62,7 +68,7 @@ _SCALARS = (
 _UNDECLARED_ONLY = (Fraction(1, 3), Path("a/b"), re.compile("a", re.IGNORECASE))
 _RECORD_BASES = (object,) * 6 + (Slotted, list, dict, set, deque, OrderedDict, Exception)
 _OWNER_BASES = (object, object, dict, list, ReplDict, ReplQueue, ReplPriorityQueue, ReplSet)
-_OWNER_ATTRIBUTES = ("first", "second", "tally", "ids")
+_OWNER_ATTRIBUTES = ("first", "second", "tally", "ids", "position")
 
 
 class GeneratedState:
@@ -110,6 +116,7 @@ class GeneratedState:
             owner.second = {"nested": []}
             owner.tally = Tally() if has_helpers else None
             owner.ids = itertools.count() if has_helpers else None
+            owner.position = Position(0) if has_helpers else None
 
         def fill(owner: Any) -> None:
             self._fill(owner)
@@ -190,10 +197,18 @@ class GeneratedState:
             owner.second["new"] = self._value()
         elif self._happens(0.2):
             del owner.second
+        self._change_helpers(owner)
+
+    def _change_helpers(self, owner: Any) -> None:
         if owner.tally and self._happens(0.4):
             owner.tally.value = self._value()
         if owner.ids and self._happens(0.3):
             next(owner.ids)
+        if owner.position and self._happens(0.05):
+            self.is_supported = False
+            owner.position = Position(1)
+        elif owner.position and self._happens(0.1):
+            owner.position = self._value()
 
     def _add_item(self, owner: Any, value: Any) -> None:
         if isinstance(owner, (dict, ReplDict)):

@@ -2,14 +2,20 @@
 
 import itertools
 import json
+import logging
+import queue
 import re
 import threading
+from collections import defaultdict, deque
 from dataclasses import dataclass, field
 
+import pydantic
 import pytest
 from raft_harness import eventually
+from raft_harness.generated_states import Position
 from raft_py import replicated
 from raft_py._objects.machine_host import MachineFailure, MachineHost, SnapshotFailure
+from raft_py.batteries import ReplQueue
 
 
 def add(host: MachineHost, name: str) -> None:
@@ -173,3 +179,86 @@ def test_a_cycle_is_found_in_its_first_round():
     codec = MachineHost(variant(types=(Page,))).protocol.state_codec
     with pytest.raises(TypeError, match="contains itself"):
         codec.encode_within(1500, page, "it", is_state=True)
+
+
+def holder(base, value, change):
+    """Returns the host of an object whose command calls `change`, and which has a value in `held`."""
+
+    def add(self, _name):
+        change(self)
+
+    members = {"add": replicated(add), "__module__": __name__}
+    it = type("Holder", (base,), members | ({"__slots__": ("held",)} if base is object else {}))()
+    it.held = value
+    return MachineHost(it)
+
+
+@pytest.mark.parametrize("base", [object, ReplQueue])
+def test_an_unsupported_value_that_a_command_replaces_fails_the_snapshot_until_a_reset(base):
+    host = holder(base, Position(0), lambda it: setattr(it, "held", Position(it.held.offset + 1)))
+    host.machine.held = Position(5)  # The process may replace its own.
+    host.snapshot()
+    add(host, "ann")
+    add(host, "bob")
+    with pytest.raises(SnapshotFailure, match=r"Holder\.held contains .* type Position"):
+        host.snapshot()
+    host.reset()
+    assert host.machine.held == Position(5)
+    host.snapshot()
+
+
+@pytest.mark.parametrize("base", [object, ReplQueue])
+def test_a_command_can_replace_a_callback(base):
+    add(host := holder(base, len, lambda it: setattr(it, "held", print)), "ann")
+    host.restore(host.snapshot())
+    assert host.machine.held is print
+
+
+class History(list):
+    pass
+
+
+class Statistics:
+    def __init__(self):
+        self.count = 0
+        self.changed = threading.Condition()
+        self.listener = None
+
+
+def recent(size):
+    return defaultdict(lambda: deque(maxlen=size))
+
+
+@pytest.mark.parametrize(
+    ("value", "change", "is_complete"),
+    [
+        (History(), lambda it: it.held.append(1), False),
+        (Statistics(), lambda it: setattr(it.held, "count", 1), False),
+        (recent(3), lambda it: it.held["ann"].append(1), False),
+        (Statistics(), lambda it: setattr(it.held, "listener", print), True),
+        (recent(3), lambda it: it.held["event"].append(print), True),
+        (threading.Lock(), lambda it: it.held.acquire(), True),
+        (logging.getLogger("held"), lambda it: it.held.debug("added"), True),
+        (queue.Queue(), lambda it: it.held.put(1), True),
+        (json.JSONDecoder(), lambda it: setattr(it.held, "strict", False), True),
+    ],
+)
+def test_new_data_in_a_value_that_a_battery_leaves_to_the_process_is_reported(value, change, is_complete):
+    host = holder(ReplQueue, value, change)
+    assert host.wants_final_snapshot()
+    add(host, "ann")
+    host.snapshot()
+    assert host.wants_final_snapshot() is is_complete
+
+
+class Team(pydantic.BaseModel, frozen=True):
+    name: str
+    _wins: int = 0
+
+
+def test_a_shared_frozen_model_with_a_private_attribute_remains_one():
+    first, second = (variant(types=(Team,)) for _ in range(2))
+    host = MachineHost(first)
+    first.users += [Team(name="a")] * 2
+    MachineHost(second).restore(host.snapshot())
+    assert second.users[0] is second.users[1]

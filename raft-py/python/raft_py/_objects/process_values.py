@@ -5,15 +5,18 @@ the first matching row applies:
 
     a graph can contain it                                  saved if it has changed since the first start
     a generator                                             the snapshot fails
-    no graph could contain it at the first start either     stays with the process
     a callback, lock or queue, or a container of those      stays with the process
-    another container, or a command has assigned it         the snapshot fails
+    a command has assigned it                               the snapshot fails
+    no graph could contain it at the first start either     stays with the process
+    another container                                       the snapshot fails
     the record of the first start, with other new data      the snapshot fails
     any other                                               stays with the process
 """
 
 from __future__ import annotations
 
+import contextlib
+import functools
 import gc
 import itertools
 from collections.abc import Generator, Iterable, Mapping
@@ -24,11 +27,12 @@ from raft_py._log import warn_in_background
 from raft_py._objects.collections_codec import CollectionsCodec
 from raft_py._objects.graph_decoder import decode_graph
 from raft_py._objects.graph_encoder import GraphError, encode_graph
-from raft_py._objects.graph_types import CONTAINERS
+from raft_py._objects.graph_types import CONTAINERS, SCALARS
 from raft_py._objects.record_layout import layout_of
 
 _CONTAINER_TYPES = frozenset({*CONTAINERS.values(), tuple, frozenset})
 _CONCURRENCY_MODULES = ("_asyncio", "_queue", "_thread", "asyncio", "concurrent", "queue", "threading")
+_MAX_HASHED_PARTS = 100_000
 
 
 class _Initial(NamedTuple):
@@ -53,11 +57,59 @@ class ProcessValues:
         """The values of the first start themselves, or the copies to which a restore has reset them."""
         self.assigned: dict[str, Any] = {}
         """What commands or a restore have last assigned."""
+        self._displaced: dict[str, Any] = {}
+        """The process's own unsupported values that commands have replaced."""
+        self._data_hashes: dict[str, tuple[int, int | None]] = {}
+        """The ID and the `_hash_of_data` of each unsupported value at the first start."""
 
     def take_as_initial(self, values: Mapping[str, Any]) -> None:
         """Lets these values stay with the process, unless they change later."""
         self._initial = {name: _Initial(self._view(it), self._graph(it)) for name, it in values.items()}
         self._originals = {name: values[name] for name in self.initial_names()}
+        unsupported = (name for name, it in self._initial.items() if it.graph is None)
+        self._data_hashes = {it: (id(values[it]), self._hash_of_data(values[it])) for it in unsupported}
+
+    def note_assignment(self, name: str, value: Any, before: Mapping[str, Any]) -> None:
+        """A command has assigned a value. `before` has the earlier values."""
+        if name in before and self._is_reserved(name, before[name]):
+            self._displaced[name] = before[name]
+        self.assigned[name] = value
+
+    def displaced(self, current: Mapping[str, Any]) -> dict[str, Any]:
+        """Returns the process's own values, in whose place commands have put data."""
+        found = {}
+        for name in self._displaced.keys() & current.keys():
+            value = current[name]
+            if self._is_assigned(name, value) and (self.is_supported(value) or not _serves_threads(value)):
+                found[name] = self._displaced[name]
+        return found
+
+    def has_unsaved_change(self, name: str, value: Any) -> bool:
+        """Whether data is seen to have changed inside an unsupported value of the first start."""
+        first_id, first_hash = self._data_hashes.get(name, (None, None))
+        if first_id != id(value) or first_hash is None or _serves_threads(value):
+            return False
+        return self._hash_of_data(value) not in (None, first_hash)
+
+    def _hash_of_data(self, value: Any) -> int | None:
+        """Hashes the scalars in containers and in the program's records, but none in a library's objects."""
+        knows = functools.cache(self._codec.classes.knows)
+        seen = set(map(id, self._objects.values()))
+        parts = [value]
+        with contextlib.suppress(Exception):  # Another thread may change it, and an override may raise.
+            for part in itertools.islice(parts, _MAX_HASHED_PARTS):  # The list grows meanwhile.
+                kind: Any = type(part)
+                if kind in SCALARS or id(part) in seen:
+                    continue
+                seen.add(id(part))
+                if issubclass(kind, dict):
+                    parts += [*part, *part.values()]
+                elif issubclass(kind, (*_CONTAINER_TYPES, bytearray)):
+                    parts += part
+                elif knows(kind):
+                    parts += layout_of(kind).read(part).values()
+            return hash(tuple(it for it in parts if it is not None and type(it) in SCALARS))
+        return None
 
     def _view(self, value: Any) -> bytes | None:
         # A snapshot has it two levels deep, which counts towards the limit.
@@ -73,10 +125,12 @@ class ProcessValues:
         """Whether a graph can contain a value."""
         return self._graph(value) is not None
 
+    def _is_assigned(self, name: str, value: Any) -> bool:
+        return name in self.assigned and self.assigned[name] is value
+
     def _is_reserved(self, name: str, value: Any) -> bool:
         """Whether the process has replaced its own unsupported value, as a closed connection by None."""
-        is_assigned = name in self.assigned and self.assigned[name] is value
-        return self._initial.get(name, _ABSENT).graph is None and not is_assigned
+        return self._initial.get(name, _ABSENT).graph is None and not self._is_assigned(name, value)
 
     def has_changed_view(self, name: str, value: Any) -> bool:
         """Whether a value belongs into the view of a battery."""
@@ -116,9 +170,9 @@ class ProcessValues:
         return changed, unchanged
 
     def _is_data(self, name: str, value: Any) -> bool:
-        if self._initial.get(name, _ABSENT).graph is None or _serves_threads(value):
+        if _serves_threads(value):
             return False
-        if type(value) in _CONTAINER_TYPES or self.assigned.get(name) is value:
+        if type(value) in _CONTAINER_TYPES or self._is_assigned(name, value):
             return True
         return self._originals.get(name) is value and self._has_new_data(name, value)
 
