@@ -225,4 +225,4 @@ def test_the_data_of_etcd_is_refused(etcd, tmp_path):
 
 @pytest.mark.full
 def test_the_version_names_both_products(etcd):
-    assert re.match(r"etcd Version: 3\.5\.\d+\nraft-server \d", run([etcd, "--version"]).out)
+    assert re.match(r"etcd Version: 3\.6\.\d+\nraft-server \d", run([etcd, "--version"]).out)
