@@ -11,12 +11,10 @@ from raft_harness.releases import PREVIOUS_VERSION, previous_server
 class GrownNode(Node):
     """The first node has `--single`, and the others join it."""
 
-    binary: Path
-
     def command(self) -> list[str | Path]:
         first = self.cluster[0]
         members = ["--single"] if self is first else ["--join", first.address]
-        return [self.binary, self.node_id, str(self.port), *members]
+        return [self.binary or server_binary(), self.node_id, str(self.port), *members]
 
 
 class GrownCluster(Cluster):

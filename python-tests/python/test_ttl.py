@@ -57,7 +57,7 @@ def test_a_ttl_is_read_changed_and_removed(store: RaftNode | RaftClient) -> None
 @pytest.mark.deadline(3600)
 def test_ttls_work_with_the_previous_release(tmp_path: Path) -> None:
     with Cluster(tmp_path, size=1) as cluster:
-        cluster.binary = previous_server()
+        cluster[0].binary = previous_server()
         with RaftClient([cluster.start().endpoints], timeout=60) as client:
             check_changes_of_a_ttl(client)
 

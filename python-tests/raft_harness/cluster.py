@@ -38,6 +38,8 @@ class Node:
         self.http = Http(self.host, port)
         self.log = cluster.directory / f"{node_id}.log"
         self.data = cluster.directory / "raft-data" / node_id
+        self.binary: Path | None = None
+        """The server for its next start, if that is not the one under test."""
         self.process: Process | None = None
         self.paused = False
         self._log_start = 0
@@ -55,7 +57,7 @@ class Node:
 
     def command(self) -> list[str | Path]:
         peers = ["--peers", self.cluster.peers]
-        return [server_binary(), self.node_id, str(self.port), *peers, *self.cluster.arguments]
+        return [self.binary or server_binary(), self.node_id, str(self.port), *peers, *self.cluster.arguments]
 
     def start(self) -> Node:
         """Starts the process without waiting for it to respond."""
@@ -199,7 +201,7 @@ class JoiningNode(Node):
 
     def command(self) -> list[str | Path]:
         join = ["--join", self.cluster.endpoints]
-        return [server_binary(), self.node_id, str(self.port), *join, *self.cluster.arguments]
+        return [self.binary or server_binary(), self.node_id, str(self.port), *join, *self.cluster.arguments]
 
 
 def delete_at_once(data: Path) -> None:
