@@ -6,6 +6,8 @@
 //! much higher index, so it does not repeat the ids that were generated after the backup.
 //!
 //! Clients may choose ids too. The generator skips those in use, and remembers the ended ones ahead of it.
+//!
+//! The numbers of jobs come from the same generator (`job_put.rs`).
 
 use alloc::vec::Vec;
 use core::ops::Range;
@@ -55,6 +57,11 @@ impl LeaseIds {
                 return id;
             }
         }
+    }
+
+    /// The range of the ids that were generated or skipped.
+    pub(super) fn generated(&self) -> Range<u64> {
+        OFFSET..self.next
     }
 
     /// Records that the lease with this id has ended.

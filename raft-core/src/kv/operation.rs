@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use super::display;
 use super::keys::{KeyValue, Keys, Listing, Page};
 use super::lease::LeaseId;
-use super::value::Value;
+use super::value::{Key, Value};
 use super::work::MAX_SCAN_WORK;
 use crate::types::LogIndex;
 
@@ -71,6 +71,19 @@ pub enum Effect<'a> {
 }
 
 impl Operation {
+    pub(super) fn set(key: Bytes, value: Value, lease: Attach) -> Operation {
+        Operation::Set(Set { key, value: Some(value), lease, previous: false })
+    }
+
+    pub(super) fn delete(key: Bytes) -> Operation {
+        Operation::Delete { keys: Keys::One(key), previous: false }
+    }
+
+    /// Whether the key that it writes, if any, has a valid length.
+    pub(super) fn has_valid_key(&self) -> bool {
+        self.effect().written_key().is_none_or(|key| Key::is_valid_length(key.len()))
+    }
+
     /// Returns how the operation uses the store.
     #[must_use]
     pub fn effect(&self) -> Effect<'_> {

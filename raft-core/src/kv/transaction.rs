@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::keys::{KeyValue, Keys};
 use super::operation::{Effect, Operation, OperationResult};
 use super::store::Store;
-use super::value::{Key, Value};
+use super::value::Value;
 
 /// Something that must hold for every selected key. For a number, a missing key counts as zero. A
 /// condition on the value fails if no selected key exists.
@@ -129,7 +129,7 @@ impl Transaction {
                         let was_nested = core::mem::replace(is_nested, true);
                         other > position && !was_nested
                     }
-                    effect => effect.written_key().is_none_or(|key| Key::is_valid_length(key.len())),
+                    _ => operation.has_valid_key(),
                 };
                 if !is_valid {
                     return false;

@@ -30,6 +30,33 @@ enum TransactionStep {
     Run(Operation),
 }
 
+/// What the conditions of a transaction have chosen.
+#[derive(Debug)]
+pub(super) struct ChosenSteps {
+    /// Whether the conditions of its first block hold.
+    pub(super) succeeded: bool,
+    steps: Vec<TransactionStep>,
+}
+
+impl ChosenSteps {
+    /// The number of steps. Each has one result.
+    pub(super) fn len(&self) -> usize {
+        self.steps.len()
+    }
+
+    pub(super) fn operations(&self) -> impl Iterator<Item = &Operation> {
+        self.steps.iter().filter_map(|step| match step {
+            TransactionStep::Run(operation) => Some(operation),
+            TransactionStep::Nested { .. } => None,
+        })
+    }
+
+    /// Adds operations, none of which may be a nested transaction.
+    pub(super) fn append(&mut self, operations: Vec<Operation>) {
+        self.steps.extend(operations.into_iter().map(TransactionStep::Run));
+    }
+}
+
 /// A transaction that has passed its checks.
 #[derive(Debug)]
 pub(super) struct RunningTransaction {
@@ -63,33 +90,41 @@ impl Store {
         if !transaction.is_valid() {
             return Job::answer(Answer::Unreadable);
         }
+        let chosen = self.choose(transaction, &mut self.write_budget());
+        match chosen.and_then(|chosen| self.check(&chosen, limits, missing, None).map(|()| chosen)) {
+            Ok(chosen) => Job::Transaction(self.start(chosen)),
+            Err(refusal) => Job::answer(Answer::Refused(refusal)),
+        }
+    }
+
+    /// The budget of a transaction that is in the log.
+    pub(super) fn write_budget(&self) -> ScanBudget<'_> {
         // Logs below cluster version 5, which has the generator of lease ids, replay without the limit.
-        let chosen = self.choose(transaction, ScanBudget::new(&self.work, self.leases.ids.is_some()));
-        let checked = chosen.and_then(|chosen| self.check(&chosen.1, limits, missing).map(|()| chosen));
-        let (succeeded, steps) = match checked {
-            Ok(chosen) => chosen,
-            Err(refusal) => return Job::answer(Answer::Refused(refusal)),
-        };
-        for operation in operations(&steps) {
+        ScanBudget::new(&self.work, self.leases.ids.is_some())
+    }
+
+    /// Starts a transaction that has passed its checks.
+    pub(super) fn start(&mut self, chosen: ChosenSteps) -> RunningTransaction {
+        for operation in chosen.operations() {
             if let Operation::Set(Set { lease: Attach::Lease(lease), .. }) = operation {
                 self.leases.share(*lease);
             }
         }
-        Job::Transaction(RunningTransaction {
-            succeeded,
-            results: Vec::with_capacity(steps.len()),
-            waiting: steps.into_iter(),
+        RunningTransaction {
+            succeeded: chosen.succeeded,
+            results: Vec::with_capacity(chosen.len()),
+            waiting: chosen.steps.into_iter(),
             deletion: None,
             space: Self::PAGE_BYTES,
-        })
+        }
     }
 
-    /// Runs the next steps of a transaction. Returns its response, or `None` if it pauses.
+    /// Runs the next steps of a transaction. Returns its result, or `None` if it pauses.
     pub(super) fn advance_transaction(
         &mut self,
         index: LogIndex,
         running: &mut RunningTransaction,
-    ) -> Option<Answer> {
+    ) -> Option<TransactionResult> {
         loop {
             if let Some(deletion) = &mut running.deletion {
                 self.advance_deletion(index, deletion)?;
@@ -102,7 +137,7 @@ impl Store {
             }
             let Some(step) = running.waiting.next() else {
                 let results = core::mem::take(&mut running.results);
-                return Some(Answer::Transacted(TransactionResult { succeeded: running.succeeded, results }));
+                return Some(TransactionResult { succeeded: running.succeeded, results });
             };
             self.take_step(index, &step, running);
         }
@@ -113,10 +148,11 @@ impl Store {
         if !transaction.is_valid() {
             return Answer::Unreadable;
         }
-        let (succeeded, steps) = match self.choose(transaction, ScanBudget::new(&self.work, true)) {
-            Ok(chosen) => chosen,
-            Err(refusal) => return Answer::Refused(refusal),
-        };
+        let ChosenSteps { succeeded, steps } =
+            match self.choose(transaction, &mut ScanBudget::new(&self.work, true)) {
+                Ok(chosen) => chosen,
+                Err(refusal) => return Answer::Refused(refusal),
+            };
         let mut space = Self::PAGE_BYTES;
         let read = |step: &TransactionStep| match *step {
             TransactionStep::Nested { succeeded, operations } => {
@@ -131,20 +167,19 @@ impl Store {
         }
     }
 
-    /// Checks the conditions of a valid transaction's blocks. Returns whether those of the first one hold,
-    /// and the operations to run, in order.
-    fn choose(
+    /// Checks the conditions of a valid transaction's blocks, and returns the operations to run, in order.
+    pub(super) fn choose(
         &self,
         mut transaction: Transaction,
-        mut budget: ScanBudget<'_>,
-    ) -> Result<(bool, Vec<TransactionStep>), Refusal> {
+        budget: &mut ScanBudget<'_>,
+    ) -> Result<ChosenSteps, Refusal> {
         let mut steps = Vec::new();
         let mut operations = |position: u32, budget: &mut ScanBudget<'_>| {
             let block = core::mem::take(&mut transaction.blocks[position as usize]);
             let succeeded = self.holds(&block, budget)?;
             Ok((succeeded, if succeeded { block.then } else { block.otherwise }))
         };
-        let (succeeded, list) = operations(0, &mut budget)?;
+        let (succeeded, list) = operations(0, budget)?;
         let mut open = Vec::from([list.into_iter()]);
         while let Some(list) = open.last_mut() {
             let Some(operation) = list.next() else {
@@ -159,7 +194,7 @@ impl Store {
             }
             steps.push(match operation {
                 Operation::Transact(nested) => {
-                    let (succeeded, list) = operations(nested, &mut budget)?;
+                    let (succeeded, list) = operations(nested, budget)?;
                     let operations = list.len() as u32;
                     open.push(list.into_iter());
                     TransactionStep::Nested { succeeded, operations }
@@ -167,7 +202,7 @@ impl Store {
                 operation => TransactionStep::Run(operation),
             });
         }
-        Ok((succeeded, steps))
+        Ok(ChosenSteps { succeeded, steps })
     }
 
     fn holds(&self, block: &Block, budget: &mut ScanBudget<'_>) -> Result<bool, Refusal> {
@@ -191,15 +226,16 @@ impl Store {
     }
 
     /// Checks everything that could make an operation fail, so that a transaction runs completely or not
-    /// at all.
-    fn check(
+    /// at all. `granted` is a lease that the command creates before the operations run.
+    pub(super) fn check(
         &self,
-        steps: &[TransactionStep],
+        chosen: &ChosenSteps,
         limits: Option<&AllowedPrefixes>,
         missing: MissingKey,
+        granted: Option<LeaseId>,
     ) -> Result<(), Refusal> {
         let mut written = BTreeSet::new();
-        for operation in operations(steps) {
+        for operation in chosen.operations() {
             let Some(key) = operation.effect().written_key() else { continue };
             if !written.insert(&key[..]) {
                 return Err(Refusal::ChangedTwice(key.clone()));
@@ -207,10 +243,10 @@ impl Store {
         }
         let mut deleted = 0;
         let mut length = 0;
-        for operation in operations(steps) {
+        for operation in chosen.operations() {
             match operation {
                 Operation::Set(set) => {
-                    self.check_set(set, limits, missing)?;
+                    self.check_set(set, limits, missing, granted)?;
                     if set.previous {
                         length += self.stored(&set.key).map_or(0, StoredItem::len);
                     }
@@ -240,12 +276,14 @@ impl Store {
         set: &Set,
         limits: Option<&AllowedPrefixes>,
         missing: MissingKey,
+        granted: Option<LeaseId>,
     ) -> Result<(), Refusal> {
         let needs_key = set.value.is_none() || (set.lease, missing) == (Attach::Same, MissingKey::IsRefused);
         if needs_key && self.stored(&set.key).is_none() {
             return Err(Refusal::NoSuchKey(set.key.clone()));
         }
         match set.lease {
+            Attach::Lease(lease) if granted == Some(lease) => Ok(()),
             Attach::Lease(lease) if !self.leases.contains(lease) => Err(Refusal::NoSuchLease(lease)),
             Attach::Lease(lease) if !self.leases.belongs_to(lease, limits) => {
                 Err(Refusal::LeaseOfOthers(lease))
@@ -255,7 +293,7 @@ impl Store {
     }
 
     /// Returns the number that an increment would give its key.
-    fn incremented(&self, key: &Bytes, by: i64) -> Result<i64, Refusal> {
+    pub(super) fn incremented(&self, key: &Bytes, by: i64) -> Result<i64, Refusal> {
         let number = self.stored(key).map_or(Some(0), |stored| stored.item().value.whole_number());
         let number = number.ok_or_else(|| Refusal::NoNumber(key.clone()))?;
         number.checked_add(by).ok_or_else(|| Refusal::OutOfRange(key.clone()))
@@ -362,13 +400,6 @@ impl Store {
         }
         Job::end_leases(Vec::from([lease]))
     }
-}
-
-fn operations(steps: &[TransactionStep]) -> impl Iterator<Item = &Operation> {
-    steps.iter().filter_map(|step| match step {
-        TransactionStep::Run(operation) => Some(operation),
-        TransactionStep::Nested { .. } => None,
-    })
 }
 
 /// Checks how many keys are deleted, and how long the previous values are that are to be returned.

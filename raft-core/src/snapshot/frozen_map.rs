@@ -152,10 +152,10 @@ impl<M: IntoIterator> fmt::Debug for DiscardedMaps<M> {
     }
 }
 
-impl<M: IntoIterator<IntoIter: ExactSizeIterator>> DiscardedMaps<M> {
+impl<M: IntoIterator> DiscardedMaps<M> {
     pub(crate) fn add(&mut self, map: M) {
         let keys = map.into_iter();
-        if keys.len() > 0 {
+        if keys.size_hint().1 != Some(0) {
             self.0.push(keys);
         }
     }
@@ -178,7 +178,7 @@ impl<M: IntoIterator<IntoIter: ExactSizeIterator>> DiscardedMaps<M> {
 
     #[cfg(test)]
     pub(crate) fn left(&self) -> usize {
-        self.0.iter().map(ExactSizeIterator::len).sum()
+        self.0.iter().map(|keys| keys.size_hint().0).sum()
     }
 }
 
