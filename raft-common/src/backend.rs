@@ -7,16 +7,32 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use raft_core::kv::{LeaseId, LeaseInfo, Listing, Page, Transaction, TransactionResult};
-use raft_core::types::LogIndex as Revision;
+use raft_core::types::{Level, LogIndex as Revision};
 
 use crate::api::{Changes, Deleted, Item, Request, Value, WatchRequest, Written};
 use crate::call::Options;
+use crate::cluster_version::KnownVersion;
 use crate::failure::Failure;
 use crate::leases::LeaseRegistry;
 use crate::system::background::Spawner;
 
 /// The future of a request.
 pub type Response<'a, T> = BoxFuture<'a, Result<T, Failure>>;
+
+/// Gets the failure of a write whose outcome is unknown at its timeout.
+pub type OnTimeout<'a> = &'a (dyn Fn(Failure) + Send + Sync);
+
+/// For how long after its timeout a write with an [`OnTimeout`] continues.
+pub const OUTCOME_PERIOD: Duration = Duration::from_mins(10);
+
+/// Where a backend has the cluster version from.
+#[derive(Debug)]
+pub enum VersionSource<'a> {
+    /// An embedded node knows it.
+    Local(Level),
+    /// A client reads it from a node's status.
+    Remote(&'a KnownVersion),
+}
 
 /// Executes the requests of a `Store`, which has validated them. Each write is applied once.
 pub trait Backend: Debug + Send + Sync + 'static {
@@ -64,6 +80,26 @@ pub trait Backend: Debug + Send + Sync + 'static {
 
     /// Executes a request of the HTTP API.
     fn request<'a>(&'a self, request: Request<'a>, options: Options) -> Response<'a, String>;
+
+    /// Posts a numbered write of the HTTP API. If the node lacks the endpoint, the failure has the reason
+    /// `ClusterVersionTooLow`.
+    ///
+    /// If the outcome is unknown at the timeout, `on_timeout` is called once. The write is then retried under
+    /// the same sequence number for [`OUTCOME_PERIOD`], so that its sender can learn the outcome and undo it.
+    fn write_json<'a>(
+        &'a self,
+        path: &'a str,
+        json: &'a str,
+        options: Options,
+        on_timeout: Option<OnTimeout<'a>>,
+    ) -> Response<'a, Bytes>;
+
+    /// Reads from the HTTP API, with a request that the node may hold for `hold` in addition to the timeout.
+    /// If the node lacks the endpoint, the failure has the reason `ClusterVersionTooLow`.
+    fn read_json<'a>(&'a self, path: &'a str, hold: Duration, options: Options) -> Response<'a, Bytes>;
+
+    /// Returns the cluster version, or what is known about it.
+    fn cluster_version(&self) -> VersionSource<'_>;
 
     /// Returns the document of `GET /api/status`.
     fn status(&self, options: Options) -> Response<'_, String>;

@@ -5,6 +5,7 @@
 pub mod api;
 pub mod backend;
 pub mod call;
+pub mod cluster_version;
 pub mod export_format;
 pub mod failure;
 pub mod leases;

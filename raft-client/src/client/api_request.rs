@@ -31,6 +31,8 @@ pub(super) struct ApiRequest<'a> {
     pub(super) max_timeout_ms: Option<u64>,
     /// How to retry a write safely; `None` for a read.
     pub(super) idempotency: Option<Idempotency<'a>>,
+    /// How long the node may hold a long poll. Until then, its silence is no sign of a failure.
+    pub(super) hold: Duration,
 }
 
 /// Whether and why a write can be retried safely.
@@ -53,7 +55,7 @@ impl ApiRequest<'_> {
     /// arrives in time.
     fn timeout_ms(&self, end: Instant) -> Option<u64> {
         let max = self.max_timeout_ms?;
-        let left = end.saturating_duration_since(Instant::now());
+        let left = end.saturating_duration_since(Instant::now() + self.hold);
         let margin = (left / 10).min(Duration::from_millis(100));
         let millis = u64::try_from((left - margin).as_millis()).unwrap_or(u64::MAX);
         Some(millis.clamp(1, max))
@@ -94,12 +96,16 @@ impl ApiRequest<'_> {
         let is_short = match self.idempotency {
             None => {
                 let is_read = ["/api/raw/", "/api/query"].iter().any(|it| self.target.starts_with(it));
-                self.is_transaction() || (is_read && !self.is_stale_read())
+                self.is_transaction() || self.is_long_poll() || (is_read && !self.is_stale_read())
             }
             Some(Idempotency::Sequenced(_)) => true,
             Some(_) => false,
         };
         is_short && self.target.len() <= MAX_MULTIPLEXED_TARGET && self.body.len() <= MAX_MULTIPLEXED_BODY
+    }
+
+    pub(super) fn is_long_poll(&self) -> bool {
+        !self.hold.is_zero()
     }
 
     /// Whether it is for a custom state machine.
@@ -126,6 +132,7 @@ impl ApiRequest<'_> {
             body,
             max_timeout_ms: Some(MAX_TIMEOUT_MS),
             idempotency: None,
+            hold: Duration::ZERO,
         }
     }
 

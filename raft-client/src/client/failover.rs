@@ -53,7 +53,7 @@ impl Endpoints {
         let rotate = move || self.prefer_instead_of(preferred, retry.latest() + 1);
         let began = Instant::now();
         let on_cancel = CallOnDrop(Some(move || {
-            let may_hang = self.record_cancellation(began);
+            let may_hang = !request.is_long_poll() && self.record_cancellation(began);
             if may_hang {
                 rotate();
             }

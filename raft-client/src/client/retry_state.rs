@@ -36,6 +36,8 @@ pub(super) struct RetryState {
     pub(super) deadline: Instant,
     /// How long an endpoint may stall until others are tried, too.
     pub(super) hedge_delay: Duration,
+    /// See `ApiRequest::hold`.
+    hold: Duration,
     /// The endpoints to try: those that were known when the call began.
     pub(super) endpoints: Vec<Arc<Endpoint>>,
     /// Whether the client has a [`LocalEndpoint`].
@@ -107,6 +109,7 @@ impl RetryState {
         RetryState {
             deadline: Instant::now() + timeout,
             hedge_delay,
+            hold: Duration::ZERO,
             endpoints,
             has_local,
             in_flight: AtomicUsize::new(0),
@@ -114,6 +117,17 @@ impl RetryState {
             is_stalled: AtomicBool::new(false),
             log: Mutex::new(AttemptLog { endpoints: attempts, ..AttemptLog::default() }),
         }
+    }
+
+    /// Adds the time for which a node may hold the request.
+    pub(super) fn holding(self, hold: Duration) -> RetryState {
+        RetryState { deadline: self.deadline + hold, hold, ..self }
+    }
+
+    /// Continues a write that may have had an effect.
+    pub(super) fn after_unknown_outcome(self) -> RetryState {
+        self.log.lock().maybe_happened = true;
+        self
     }
 
     /// Starts with the failures of an earlier call, in case this one has too little time to learn its own.
@@ -140,11 +154,11 @@ impl RetryState {
     /// The time limit of an attempt that begins now. If there are other endpoints to try, the attempt gets
     /// half of the remaining time, in case the node responds but cannot do its work.
     pub(super) fn attempt_end(&self) -> Instant {
-        let left = self.left();
+        let left = self.left().saturating_sub(self.hold);
         if self.endpoints.len() == 1 {
             return self.deadline;
         }
-        Instant::now() + (left / 2).max(MIN_ATTEMPT_TIMEOUT.min(left))
+        self.deadline.min(Instant::now() + self.hold + (left / 2).max(MIN_ATTEMPT_TIMEOUT.min(left)))
     }
 
     /// Whether another attempt may begin at this endpoint. A call may have one waiting attempt for each IP
@@ -206,7 +220,7 @@ impl RetryState {
         endpoint: &Arc<Endpoint>,
         peer: &Option<SocketAddr>,
     ) {
-        sleep(self.hedge_delay / 2).await;
+        sleep(self.hold + self.hedge_delay / 2).await;
         match peer {
             Some(peer) if self.has_alternative_to(endpoint) => {
                 Box::pin(endpoint.wait_until_unhealthy(background, *peer, self.hedge_delay / 2)).await;

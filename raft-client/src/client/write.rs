@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use hyper::Method;
 use raft_common::api::http::ApiResponse;
+use raft_common::backend::{OUTCOME_PERIOD, OnTimeout};
 use raft_common::failure::FailureReason;
 use raft_common::session::{OPEN_SESSION_TIMEOUT, SequenceGuard};
 use raft_fork::sync::Mutex;
@@ -23,6 +24,9 @@ const MAX_SESSIONS_PER_WRITE: usize = 3;
 /// How long after its deadline a write waits for the reason why its session was not opened.
 const OPEN_SESSION_GRACE: Duration = Duration::from_millis(20);
 
+/// The timeout of each call that repeats a write which has timed out.
+const OUTCOME_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
+
 /// The retry state of the latest request to open a session; `None` once that has succeeded. If a write times
 /// out while it waits for the session, its error reports the failures of that request.
 pub(super) type SessionAttempts = Arc<Mutex<Option<Arc<RetryState>>>>;
@@ -36,15 +40,32 @@ impl Client {
         content_type: &'static str,
         body: Bytes,
     ) -> Result<ApiResponse, ClientError> {
+        self.write_request(retry, ApiRequest::new(method, target, Some(content_type), body), None).await
+    }
+
+    /// See `Backend::write_json` for `on_timeout`.
+    pub(super) async fn write_request(
+        &self,
+        retry: &RetryState,
+        request: ApiRequest<'_>,
+        on_timeout: Option<OnTimeout<'_>>,
+    ) -> Result<ApiResponse, ClientError> {
         let endpoints = &self.shared.endpoints;
         for _ in 0..MAX_SESSIONS_PER_WRITE {
             let sequence = match self.shared.sessions.next() {
                 Some(sequence) => sequence,
                 None => Box::pin(self.await_session(retry)).await?,
             };
-            let request = ApiRequest::new(method.clone(), target.clone(), Some(content_type), body.clone());
-            let request = ApiRequest { idempotency: Some(Idempotency::Sequenced(&sequence)), ..request };
-            match endpoints.call(&request, retry).await? {
+            let idempotency = Some(Idempotency::Sequenced(&sequence));
+            let request = ApiRequest { idempotency, ..request.clone() };
+            let outcome = match (endpoints.call(&request, retry).await, on_timeout) {
+                (Err(unknown @ ClientError::Timeout { maybe_happened: true, .. }), Some(report)) => {
+                    report(unknown.into());
+                    Box::pin(self.await_outcome(&request)).await?
+                }
+                (outcome, _) => outcome?,
+            };
+            match outcome {
                 CallOutcome::Response(response) => {
                     endpoints.await_first_discovery(retry.deadline).await;
                     endpoints.discover_in_background();
@@ -58,6 +79,19 @@ impl Client {
         }
         let detail = "the cluster forgets this client's session as soon as it is opened".to_owned();
         Err(ClientError::problem(409, "conflict", Some(FailureReason::SessionExpired), detail))
+    }
+
+    /// Repeats a write that has timed out, until a node tells its outcome.
+    async fn await_outcome(&self, request: &ApiRequest<'_>) -> Result<CallOutcome, ClientError> {
+        let endpoints = &self.shared.endpoints;
+        let deadline = Instant::now() + OUTCOME_PERIOD;
+        loop {
+            let retry = RetryState::new(endpoints, OUTCOME_ATTEMPT_TIMEOUT).after_unknown_outcome();
+            match endpoints.call(request, &retry).await {
+                Err(ClientError::Timeout { .. }) if Instant::now() < deadline => {}
+                outcome => return outcome,
+            }
+        }
     }
 
     async fn await_session(&self, retry: &RetryState) -> Result<SequenceGuard, ClientError> {

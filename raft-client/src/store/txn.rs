@@ -217,7 +217,7 @@ impl Txn {
         Ok(bytes)
     }
 
-    fn build(self) -> Result<Block, Failure> {
+    pub(crate) fn build(self) -> Result<Block, Failure> {
         let mut conditions = Vec::new();
         for compare in self.conditions {
             conditions.extend(compare.conditions?);

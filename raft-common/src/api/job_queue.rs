@@ -8,6 +8,9 @@ use raft_core::kv::{
 
 use super::requests::{InvalidRequest, transaction_body};
 
+/// The endpoint for extended transactions.
+pub const WRITE_PATH: &str = "/api/queues/write";
+
 /// Has the value of a job until it is acknowledged or has failed.
 pub const ITEMS: &str = "/items/";
 /// Hides a job from consumers while it is running or delayed. The key has a TTL, so redelivery needs no

@@ -12,7 +12,9 @@ use raft_common::api::http::parts_of;
 use raft_common::api::protocol::is_for_operators;
 use raft_common::api::requests::transaction_body;
 use raft_common::api::{Changes, Deleted, Item, Request, Value, WatchRequest, Written};
-use raft_common::backend::{Backend, ChangeSource, PageRequest, Progress, Response};
+use raft_common::backend::{
+    Backend, ChangeSource, OnTimeout, PageRequest, Progress, Response, VersionSource,
+};
 use raft_common::call::Options;
 use raft_common::failure::FailureReason;
 use raft_common::failure::{Failure, FailureCode};
@@ -25,7 +27,7 @@ use serde_json::json;
 use super::api_request::ApiRequest;
 use super::connection::{BYTES, JSON};
 use super::watch::Watcher;
-use super::{Client, wire};
+use super::{Client, ClientError, wire};
 use responses::field;
 
 impl Client {
@@ -49,6 +51,16 @@ impl HttpBackend {
 
     async fn post(&self, path: &str, json: &str, options: Options) -> Result<Bytes, Failure> {
         self.fetch(Request::Post { path, json }, options).await
+    }
+}
+
+/// Marks the failure of a request that a node of an earlier release does not know.
+fn note_missing_endpoint(error: ClientError) -> Failure {
+    match &error {
+        ClientError::Problem { code, .. } if code == "not_found" => {
+            Failure::from(error).with_reason(FailureReason::ClusterVersionTooLow)
+        }
+        _ => error.into(),
     }
 }
 
@@ -184,6 +196,34 @@ impl Backend for HttpBackend {
             };
             Ok(wire::text(response)?)
         })
+    }
+
+    fn write_json<'a>(
+        &'a self,
+        path: &'a str,
+        json: &'a str,
+        options: Options,
+        on_timeout: Option<OnTimeout<'a>>,
+    ) -> Response<'a, Bytes> {
+        Box::pin(async move {
+            let client = self.0.with_options(options)?;
+            let body = Bytes::copy_from_slice(json.as_bytes());
+            let request = ApiRequest::new(Method::POST, path.to_owned(), Some(JSON), body);
+            let response = client.write_request(&client.retry_state(), request, on_timeout).await;
+            Ok(response.map_err(note_missing_endpoint)?.body)
+        })
+    }
+
+    fn read_json<'a>(&'a self, path: &'a str, hold: Duration, options: Options) -> Response<'a, Bytes> {
+        Box::pin(async move {
+            let request = ApiRequest::new(Method::GET, path.to_owned(), None, Bytes::new());
+            let response = self.0.with_options(options)?.send(&ApiRequest { hold, ..request }).await;
+            Ok(response.map_err(note_missing_endpoint)?.body)
+        })
+    }
+
+    fn cluster_version(&self) -> VersionSource<'_> {
+        VersionSource::Remote(&self.0.shared.cluster_version)
     }
 
     fn status(&self, options: Options) -> Response<'_, String> {

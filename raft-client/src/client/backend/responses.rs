@@ -58,13 +58,27 @@ pub(super) fn page(body: &Bytes) -> Result<(Page, Revision), Failure> {
     Ok((response.page()?, response.get("revision")?))
 }
 
-pub(super) fn transaction(
+pub(crate) fn transaction(
     body: &Bytes,
     request: &Transaction,
 ) -> Result<(TransactionResult, Revision), Failure> {
-    let response = Object::of(body)?;
+    transaction_result(&Object::of(body)?, request)
+}
+
+/// Decodes the part of a response to an extended transaction that a plain one has too.
+pub(crate) fn extended_transaction(
+    body: &Bytes,
+    request: &Transaction,
+) -> Result<(TransactionResult, Revision), Failure> {
+    transaction_result(&Object { body, fields: field(body, "txn")? }, request)
+}
+
+fn transaction_result(
+    response: &Object<'_>,
+    request: &Transaction,
+) -> Result<(TransactionResult, Revision), Failure> {
     let mut results = Vec::new();
-    add_results(&response, request, 0, &mut results)?;
+    add_results(response, request, 0, &mut results)?;
     Ok((TransactionResult { succeeded: response.get("succeeded")?, results }, response.get("revision")?))
 }
 
