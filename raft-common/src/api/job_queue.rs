@@ -50,6 +50,13 @@ pub fn is_failed_job(id: &[u8]) -> bool {
     !is_in_folder && !is_named(name, LAST)
 }
 
+/// Whether the value of a key in [`CLAIMS`] is [`DELAYED`].
+#[must_use]
+pub fn is_delay(claim: &Value) -> bool {
+    let Value::Json(text) = claim else { return false };
+    text.strip_prefix(b"\"").and_then(|text| text.strip_suffix(b"\"")) == Some(DELAYED.as_bytes())
+}
+
 /// Splits the key of a job into the queue's name, the folder and the ID.
 #[must_use]
 pub fn split_key(key: &str) -> Option<(&str, &'static str, &str)> {
