@@ -37,7 +37,7 @@ impl Store {
         let Some(claim) = queue.claim else { return expanded };
         let Some(changed) = changed_keys(&queue.name, given) else { return expanded };
         let mut bytes = 0;
-        for id in self.queues.waiting(&queue.name).take(Claim::MAX_JOBS) {
+        for id in self.waiting_jobs(&queue.name, &[]).take(Claim::MAX_JOBS) {
             if expanded.claimed.len() >= claim.limit as usize || bytes >= MAX_BYTES {
                 break;
             }

@@ -59,6 +59,34 @@ pub fn job_key(queue: &[u8], folder: &str, id: &[u8]) -> Bytes {
     [queue, folder.as_bytes(), id].concat().into()
 }
 
+/// Splits a key that ends with an ID into the queue's name with the folder, and the ID.
+#[must_use]
+pub fn split_id(key: &[u8]) -> Option<(&[u8], &[u8])> {
+    let tail = key.len().saturating_sub(MAX_ID_LEN + 1);
+    let slash = tail + key[tail..].iter().rposition(|byte| *byte == b'/')?;
+    let (folder, id) = key.split_at(slash + 1);
+    is_job_id(id).then_some((folder, id))
+}
+
+/// Rules out most keys that are no item and no claim, much faster than [`split_id`]. Every write calls it.
+#[inline]
+pub(super) fn may_be_job_key(key: &[u8]) -> bool {
+    // Whatever the length of an ID, its digits include the eight bytes at one of these distances from its end.
+    const DISTANCES: [usize; 4] = [20, 33, 46, 59];
+    const HIGH_BITS: u64 = u64::from_ne_bytes([0xf0; 8]);
+    const ZEROS: u64 = u64::from_ne_bytes([b'0'; 8]);
+    for distance in DISTANCES {
+        if key.len() < ITEMS.len() + distance {
+            return false;
+        }
+        let bytes = key[key.len() - distance..].first_chunk();
+        if bytes.is_some_and(|bytes| u64::from_ne_bytes(*bytes) & HIGH_BITS == ZEROS) {
+            return true;
+        }
+    }
+    false
+}
+
 /// Returns the number with which an ID begins. `None` if it is no ID, or the number exceeds 64 bits.
 pub(super) fn number_of(id: &[u8]) -> Option<u64> {
     let digits = id.get(..ID_DIGITS).filter(|_| is_job_id(id))?;

@@ -2,7 +2,7 @@
 //!
 //! The numbers come from the generator of lease ids (`lease_ids.rs`), because no delete or import lowers it,
 //! and a restore raises it. They are also above the queue's counter, from which clients number their jobs if
-//! they do not use this request.
+//! they do not use this request. If that counter is ahead, the generator remembers the numbers that were taken.
 
 use alloc::string::ToString as _;
 use alloc::vec::Vec;
@@ -106,11 +106,12 @@ impl Store {
             if job.delay.is_some() {
                 budget.search()?;
             }
-            last = generator.generate(index, |_| false).max(last + 1);
+            let generated = generator.generate(index, |_| false);
+            last = if generated > last { generated } else { generator.take_from(last + 1) };
             if last <= MAX_NUMBER && self.has_job(&queue.name, job.id(last)) {
                 // The earlier jobs of this put are not stored yet.
                 let chosen = put.ids.iter().copied().max().unwrap_or(0);
-                last = self.highest_id(&queue.name, budget)?.max(chosen) + 1;
+                last = generator.take_from(self.highest_id(&queue.name, budget)?.max(chosen) + 1);
             }
             if last > MAX_NUMBER {
                 return Err(Refusal::OutOfRange(counter));

@@ -33,7 +33,7 @@ const MAX_RANGES: usize = 64;
 pub(super) struct LeaseIds {
     /// No lower id is generated any more.
     next: u64,
-    /// Sorted, disjoint ranges that cover the ids of ended leases from `next` on.
+    /// Sorted, disjoint ranges that cover the ids of ended leases, and the numbers of jobs, from `next` on.
     retired: Vec<Range<u64>>,
 }
 
@@ -57,6 +57,15 @@ impl LeaseIds {
                 return id;
             }
         }
+    }
+
+    /// Returns the first number from `lowest` on that is not retired, and retires it. So it is not generated
+    /// later. `lowest` must be above the last generated id.
+    pub(super) fn take_from(&mut self, lowest: u64) -> u64 {
+        let skip = |number, range: &Range<u64>| if range.contains(&number) { range.end } else { number };
+        let number = self.retired.iter().fold(lowest, skip);
+        self.retire(number);
+        number
     }
 
     /// The range of the ids that were generated or skipped.

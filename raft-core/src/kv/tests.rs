@@ -16,6 +16,7 @@ use crate::state_machine::{Committed, StateMachine};
 use crate::types::{Level, LogIndex, Time};
 
 mod history_limit;
+mod job_queues;
 mod lease_clock;
 mod lease_ids;
 mod lock_keys;
