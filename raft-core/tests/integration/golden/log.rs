@@ -12,6 +12,7 @@ use raft_core::log::{Identity, LogOptions, Record, Writer, create};
 use raft_core::rollback_detection::{DiskRecord, DiskRecords, Run, RunStart, Writers};
 use raft_core::types::{ClusterId, EntryId, FrameSeq, HardState, Level, LogIndex, Term};
 
+use super::job_queues;
 use super::members::{changes, configuration, incarnation, member, node};
 use crate::scenario::disk::Disk;
 
@@ -161,6 +162,7 @@ pub(crate) fn raise(log: &mut Log) {
     log.entry(3, access::revision_bump_after_loss(1_800_000_000_000_000));
     let bump = kv::Request::BumpRevision { to: kv::RevisionTarget::AtLeast(1 << 51), mark_compacted: false };
     log.entry(3, command(None, bump.encode()));
+    job_queues::append(log);
     for request in requests(LogIndex(1 << 51)) {
         log.entry(3, command(None, request.encode()));
     }

@@ -14,6 +14,7 @@
 mod data_directory;
 mod describe;
 mod files;
+mod job_queues;
 mod log;
 mod members;
 mod objects;
