@@ -49,7 +49,7 @@ pub(crate) enum OperationKind {
     Watch {
         client: usize,
     },
-    /// A command for a custom state machine.
+    /// A command for a custom state machine, or of the clients of job queues. Other checks cover its result.
     Custom {
         protected: bool,
     },

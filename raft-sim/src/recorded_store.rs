@@ -140,6 +140,12 @@ impl Memory {
         ask(&self.cells().store, query)
     }
 
+    /// Reads the store, which may have paused within a command.
+    #[allow(dead_code, reason = "the scenarios of raft-core do not use it")]
+    pub(crate) fn read<T>(&self, read: impl FnOnce(&Store) -> T) -> T {
+        read(&self.cells().store)
+    }
+
     /// The last index of the batch in which the store has paused. Queries see its completed commands before
     /// the batch is recorded as executed.
     pub(crate) fn paused_batch_end(&self) -> Option<LogIndex> {

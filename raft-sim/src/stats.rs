@@ -42,6 +42,8 @@ pub struct RunStats {
     pub etcd_calls: u64,
     /// Events that watches of etcd's API received.
     pub etcd_events: u64,
+    /// Jobs that the store has chosen for a claim.
+    pub delivered_jobs: u64,
     /// How often each fault fired.
     pub fired: FaultCounts,
     /// A hash of everything that happened in the run. For many runs, the sum of their hashes, which does not
@@ -70,6 +72,7 @@ impl RunStats {
         self.answered += other.answered;
         self.etcd_calls += other.etcd_calls;
         self.etcd_events += other.etcd_events;
+        self.delivered_jobs += other.delivered_jobs;
         self.fired.resize(Fault::ALL.len(), 0);
         self.fired.iter_mut().zip(&other.fired).for_each(|(sum, more)| *sum += more);
         self.trace = self.trace.wrapping_add(other.trace);
@@ -96,6 +99,7 @@ impl RunStats {
              {} events were recorded and replayed\n\
              {} operations asked for, {} answered\n\
              {} calls of etcd's API succeeded, and its watches got {} events\n\
+             {} jobs were delivered\n\
              {seconds:.1} s, {:.1} seeds/s, trace {:016x}",
             self.seeds,
             self.events,
@@ -114,6 +118,7 @@ impl RunStats {
             self.answered,
             self.etcd_calls,
             self.etcd_events,
+            self.delivered_jobs,
             self.seeds as f64 / seconds.max(1e-9),
             self.trace
         )

@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use raft_core::entry::{ClientId, Command, Sequence, SessionStep};
 use raft_core::kv::{self, Query};
-use raft_core::replica::{Consistency, Event, Refused, Reply, Token};
+use raft_core::replica::{CommandResult, Consistency, Event, Refused, Reply, Token};
 use raft_core::types::Level;
 
 use super::World;
@@ -186,7 +186,7 @@ impl World {
         if known.protection == Deduplication::Session && !is_open {
             return OperationKind::Open;
         }
-        if self.under_test.is_some() {
+        if self.under_test.is_some() || self.job_workload.is_some() {
             return OperationKind::Custom { protected };
         }
         if known.answered.is_some() && self.faults.strikes(Fault::KeyReused) {
@@ -253,9 +253,10 @@ impl World {
                 self.log_story(|| format!("operation {operation} is {command:?}"));
                 self.history.commands(operation, command.encode())
             }
-            OperationKind::Custom { .. } => {
-                self.under_test.as_mut().expect("chosen because of it").next_command()
-            }
+            OperationKind::Custom { .. } => match &mut self.under_test {
+                Some(under_test) => under_test.next_command(),
+                None => self.draw_job_command(),
+            },
             OperationKind::ObjectCommand { object, .. } => {
                 self.objects.all[object].address.command(&counting_object::command(operation as u64))
             }
@@ -320,6 +321,11 @@ impl World {
         let is_unknown = match self.history.kind(attempt.operation) {
             OperationKind::ObjectCommand { object, .. } | OperationKind::ObjectQuery { object } => {
                 node.copies.iter().all(|copy| copy.object != object)
+            }
+            OperationKind::Custom { .. } if let ClientRequest::Propose(command) = &attempt.question => {
+                let is_extended =
+                    matches!(kv::Request::decode(&command.data), Some(kv::Request::Extended(_)));
+                is_extended && node.release < Level::QUEUES
             }
             kind => kind.needs_transactions() && node.release < Level::TRANSACTIONS,
         };
@@ -422,7 +428,7 @@ impl World {
             return;
         }
         if self.history.is_answered(operation) {
-            return self.content(&attempt);
+            return self.content(&attempt, &result);
         }
         let is_last =
             !self.clients.attempts.iter().any(|other| other.operation == operation && !other.is_over);
@@ -453,9 +459,15 @@ impl World {
     }
 
     /// Ends an operation whose response has arrived.
-    fn content(&mut self, attempt: &Attempt) {
+    fn content(&mut self, attempt: &Attempt, response: &ClientResponse) {
         let client = attempt.client;
         if let ClientRequest::Propose(command) = &attempt.question {
+            if let Some(workload) = &mut self.job_workload
+                && let ClientResponse::Reply(Reply::Done(outcome)) = response
+                && let CommandResult::Answer(answer) = &outcome.result
+            {
+                workload.learn(&command.data, answer);
+            }
             let known = &mut self.clients.clients[client];
             match command.session.as_ref().map(|step| step.sequence) {
                 Some(Sequence::Open) => known.is_open = true,

@@ -30,7 +30,8 @@ impl World {
         let damages =
             [Fault::StateBit, Fault::EntryBit].into_iter().any(|fault| self.faults.may_strike(fault));
         let is_old = self.plan.releases == ReleaseMix::First;
-        self.under_test.is_none() && !is_old && !(damages && self.memory_may_fail())
+        let has_other_commands = self.under_test.is_some() || self.job_workload.is_some();
+        !has_other_commands && !is_old && !(damages && self.memory_may_fail())
     }
 
     /// Draws a transaction or a command for leases.

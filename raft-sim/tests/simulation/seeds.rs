@@ -23,6 +23,7 @@ fn all_checks_pass_under_all_faults() {
     // Runs in which nothing happens would pass too.
     assert!(total.answered * 2 > total.operations, "most questions are answered: {total:?}");
     assert!(total.etcd_calls > to - from && total.etcd_events > to - from, "{total:?}");
+    assert!(total.delivered_jobs > to - from, "{total:?}");
     assert!(total.crashes > 10 && total.leaders > to - from, "{total:?}");
 }
 
