@@ -213,6 +213,13 @@ def http_lease(node, tag):
     node.request("DELETE", f"/api/leases/{lease}")
 
 
+def http_queue(node, tag):
+    node.request("POST", "/api/queues/write", {"queue": tag, "put": [{"value": "job"}]})
+    assert node.request("GET", "/api/queues/wait", queue=tag, wait_ms=1000).json() == {"waiting": 1}
+    claimed = node.request("POST", "/api/queues/write", {"queue": tag, "claim": {"limit": 1}}).json()
+    assert [job["value"] for job in claimed["jobs"]] == ["job"]
+
+
 HTTP = {
     "propose": http_write("notes"),
     "propose_on_disk": http_write("rows"),
@@ -226,6 +233,9 @@ HTTP = {
     "stale_keys": http_read("store", "stale"),
     "watch": Operation(WRITES | READS, http_watch, requests=2),
     "lease": Operation(WRITES, http_lease, requests=3),
+    "queue": Operation(WRITES | READS, http_queue, requests=3),
+    "queue_wait": http_get(READS, "/api/queues/wait?queue=empty&wait_ms=10"),
+    "queue_counts": http_get(READS, "/api/queues/counts?queue=empty"),
     "status": http_get(STATUS, "/api/status"),
     "why": http_get(STATUS, "/api/why"),
     "metrics": http_get(STATUS, "/metrics"),

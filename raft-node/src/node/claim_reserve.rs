@@ -21,6 +21,10 @@ pub(super) fn added_to(quota: Quota) -> Quota {
 pub(super) fn is_claim(command: &bytes::Bytes) -> bool {
     let transaction = match (Command::decode(command), Request::decode(command)) {
         (Some(Command::Transact(transaction)), _) | (_, Some(Request::Transact(transaction))) => transaction,
+        // The store does not charge the claims that it adds.
+        (_, Some(Request::Extended(it))) if it.queue.as_ref().is_none_or(|queue| queue.put.is_empty()) => {
+            it.transaction
+        }
         _ => return false,
     };
     transaction.blocks.iter().all(|block| {

@@ -8,9 +8,10 @@ use std::fmt::Write as _;
 
 use bytes::Bytes;
 use raft_core::access::machine_command;
+use raft_core::kv::job_keys::{ITEMS, job_key};
 use raft_core::kv::{
-    self, Answer, Command, Keys, Operation, OperationResult, Request, Response, Transaction,
-    TransactionResult,
+    self, Answer, Command, ExtendedResult, ExtendedTransaction, Keys, Operation, OperationResult, Request,
+    Response, Transaction, TransactionResult,
 };
 use raft_core::replica::{CommandResult, Outcome};
 use raft_core::types::LogIndex;
@@ -34,7 +35,7 @@ pub(super) enum Deletes {
 impl Deletes {
     pub(super) fn of_command(command: &Command) -> Deletes {
         match command {
-            Command::Transact(transaction) => Deletes::of_transaction(transaction),
+            Command::Transact(transaction) => Deletes::of_count(possible_deletes(transaction)),
             Command::Revoke { .. } => Deletes::MaybeMany,
             _ => Deletes::Few,
         }
@@ -42,20 +43,33 @@ impl Deletes {
 
     pub(super) fn of_request(request: &Request) -> Deletes {
         match request {
-            Request::Transact(transaction) => Deletes::of_transaction(transaction),
+            Request::Transact(transaction) => Deletes::of_count(possible_deletes(transaction)),
+            Request::Extended(extended) => {
+                Deletes::of_count(possible_deletes(&extended.transaction) + possible_removals(extended))
+            }
             Request::Revoke { .. } => Deletes::MaybeMany,
             _ => Deletes::Few,
         }
     }
 
-    fn of_transaction(transaction: &Transaction) -> Deletes {
-        let possible = transaction.operations().map(|operation| match operation {
-            Operation::Delete { keys: Keys::One(_), .. } => 1,
-            Operation::Delete { .. } => MIN_LOGGED_KEYS,
-            _ => 0,
-        });
-        if possible.sum::<u64>() < MIN_LOGGED_KEYS { Deletes::Few } else { Deletes::MaybeMany }
+    fn of_count(possible: u64) -> Deletes {
+        if possible < MIN_LOGGED_KEYS { Deletes::Few } else { Deletes::MaybeMany }
     }
+}
+
+fn possible_deletes(transaction: &Transaction) -> u64 {
+    let possible = transaction.operations().map(|operation| match operation {
+        Operation::Delete { keys: Keys::One(_), .. } => 1,
+        Operation::Delete { .. } => MIN_LOGGED_KEYS,
+        _ => 0,
+    });
+    possible.sum()
+}
+
+/// A claim without a TTL deletes the items of its jobs.
+fn possible_removals(extended: &ExtendedTransaction) -> u64 {
+    let claim = extended.queue.as_ref().and_then(|queue| queue.claim);
+    claim.filter(|claim| claim.ttl_ms.is_none()).map_or(0, |claim| claim.limit.into())
 }
 
 /// A command that may delete many keys, and has no result yet.
@@ -69,16 +83,18 @@ pub(super) struct PendingDelete {
 impl PendingDelete {
     /// Logs the command if it has deleted many keys.
     pub(super) fn log(&self, outcome: &Outcome) {
-        let Some((answer, revision)) = decode_answer(outcome) else { return };
+        let Some((answer, removed_jobs, revision)) = decode_answer(outcome) else { return };
         let count = match &answer {
-            Answer::Transacted(result) => result.results.iter().map(deleted_count).sum(),
+            Answer::Transacted(result) => {
+                removed_jobs + result.results.iter().map(deleted_count).sum::<u64>()
+            }
             Answer::Ended { keys } => *keys,
             _ => 0,
         };
         if count < MIN_LOGGED_KEYS {
             return;
         }
-        let range = self.describe(&answer).unwrap_or_default();
+        let range = self.describe(&answer, removed_jobs).unwrap_or_default();
         // No token has a name with parentheses.
         let token = match &self.caller {
             Caller::Owner(owner) => &owner.name,
@@ -90,16 +106,24 @@ impl PendingDelete {
         tracing::info!(target: "raft_node::deletes", count, revision, %token, %range, "deleted keys");
     }
 
-    fn describe(&self, answer: &Answer) -> Option<String> {
+    fn describe(&self, answer: &Answer, removed_jobs: u64) -> Option<String> {
         let data = machine_command(&self.command)?;
+        let mut items = None;
         let command = match Request::decode(&data) {
             Some(Request::Transact(transaction)) => Command::Transact(transaction),
+            Some(Request::Extended(extended)) => {
+                let queue = extended.queue.filter(|_| removed_jobs > 0);
+                items = queue.map(|queue| Keys::starting_with(&job_key(&queue.name, ITEMS, b"")));
+                Command::Transact(extended.transaction)
+            }
             Some(Request::Revoke { lease }) => Command::Revoke { lease },
             _ => Command::decode(&data)?,
         };
         match (command, answer) {
             (Command::Transact(transaction), Answer::Transacted(result)) => {
-                deleted_ranges(&transaction, result).map(describe_largest)
+                let mut ranges = deleted_ranges(&transaction, result)?;
+                ranges.extend(items.iter().map(|items| (items, removed_jobs)));
+                Some(describe_largest(ranges))
             }
             (Command::Revoke { lease }, _) => Some(format!("lease {lease}")),
             _ => None,
@@ -107,13 +131,19 @@ impl PendingDelete {
     }
 }
 
-/// Decodes the result of a [`Command`] or a [`Request`], with its revision.
-fn decode_answer(outcome: &Outcome) -> Option<(Answer, LogIndex)> {
+/// Decodes the result of a [`Command`] or a [`Request`], with the number of jobs that its claim has removed,
+/// and its revision.
+fn decode_answer(outcome: &Outcome) -> Option<(Answer, u64, LogIndex)> {
     let CommandResult::Answer(data) = &outcome.result else { return None };
     match Response::decode(data) {
-        Some(Response { revision, reply: kv::Reply::Answer(answer) }) => Some((answer, revision)),
+        Some(Response { revision, reply: kv::Reply::Answer(answer) }) => Some((answer, 0, revision)),
+        Some(Response { revision, reply: kv::Reply::Extended(result) }) => {
+            let ExtendedResult { transaction, claimed, .. } = *result;
+            let removed_jobs = claimed.iter().filter(|job| job.lease.is_none()).count() as u64;
+            Some((Answer::Transacted(transaction), removed_jobs, revision))
+        }
         Some(_) => None,
-        None => Some((Answer::decode(data), Answer::revision(data, outcome.index))),
+        None => Some((Answer::decode(data), 0, Answer::revision(data, outcome.index))),
     }
 }
 

@@ -158,6 +158,7 @@ fn start_here(
         is_starting: replica.is_starting().into(),
         is_catching_up: false.into(),
         watchers: Watchers::new(config.limits.watchers),
+        wait_lists: Default::default(),
         config,
         objects,
         listens_on,

@@ -37,11 +37,13 @@ impl Driver {
         }
     }
 
-    /// Publishes the store's changes to the watchers, and its size and history to the metrics.
+    /// Publishes the store's changes to watchers and consumers, and its size and history to the metrics.
     pub(super) fn publish_store(&mut self, now: Time) {
         let metrics = self.node.node_metrics();
         metrics.sessions.set(self.replica.session_count() as u64);
+        self.wait_lists_due = None;
         if let Some(store) = self.replica.machine::<Store>() {
+            self.wait_lists_due = self.node.shared.wait_lists.follow(store, now);
             self.dispatcher.dispatch(store, now);
             metrics.store_bytes.set(store.bytes());
             metrics.revision_offset.set(store.revision_offset());

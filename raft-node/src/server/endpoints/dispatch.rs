@@ -145,7 +145,11 @@ impl Api {
 
     /// Records an answered request.
     pub(super) fn count(&self, route: Option<&Route>, status: StatusCode, took: Duration) {
-        self.request_metrics.count(route, status, took);
+        let is_long_poll = route.is_some_and(|route| route.is(RouteFlag::LongPoll));
+        if is_long_poll {
+            return self.request_metrics.count(route, status, None);
+        }
+        self.request_metrics.count(route, status, Some(took));
         let slow = &self.node.node_metrics().slow;
         route_metrics::log_if_slow(slow, request_metrics::named(route), status.as_u16(), took);
     }

@@ -26,10 +26,10 @@ impl RequestMetrics {
         RequestMetrics((0..=ROUTES.len()).map(|_| RouteMetrics::default()).collect())
     }
 
-    /// Counts a request.
-    pub(super) fn count(&self, route: Option<&Route>, status: StatusCode, took: Duration) {
+    /// Counts a request, and its time if there is one.
+    pub(super) fn count(&self, route: Option<&Route>, status: StatusCode, took: Option<Duration>) {
         if let Some(row) = self.0.get(route.map_or(ROUTES.len(), |route| route.position)) {
-            row.count(status.as_u16(), Some(took));
+            row.count(status.as_u16(), took);
         }
     }
 

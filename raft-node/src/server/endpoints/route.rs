@@ -53,6 +53,8 @@ pub(crate) enum RouteFlag {
     Listing,
     /// The response is a stream, or the connection changes its protocol.
     Stream,
+    /// The request waits for an event, so its duration says nothing about the node's speed.
+    LongPoll,
     /// The node answers even if it has no free connection slot. Requests in flight may wait for other
     /// members, and operators must be able to ask how the node is.
     Urgent,

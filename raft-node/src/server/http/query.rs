@@ -11,6 +11,9 @@ use raft_core::types::LogIndex;
 use super::problem::Problem;
 use crate::node::Consistency;
 
+/// The longest wait for a job.
+pub(crate) const MAX_WAIT_MS: u16 = 60_000;
+
 /// A query parameter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Param {
@@ -61,6 +64,12 @@ pub(crate) enum Param {
     /// As `Key`, but the name of a job queue.
     Queue,
     JobState,
+    /// How long to wait for a job.
+    WaitMs,
+    /// Whether a consumer would only prefetch a job.
+    Busy,
+    /// Whether to look for items that are no jobs.
+    Check,
 }
 
 /// The state of a job in a queue.
@@ -102,6 +111,9 @@ impl Param {
             Param::Folders => "folders",
             Param::Queue => "queue",
             Param::JobState => "state",
+            Param::WaitMs => "wait_ms",
+            Param::Busy => "busy",
+            Param::Check => "check",
         }
     }
 }
@@ -165,6 +177,9 @@ pub(crate) struct Query {
     pub(crate) contains: Option<Box<str>>,
     pub(crate) folders: bool,
     pub(crate) job_state: JobState,
+    pub(crate) wait_ms: u16,
+    pub(crate) busy: bool,
+    pub(crate) check: bool,
 }
 
 impl Query {
@@ -206,6 +221,14 @@ impl Query {
                     _ => return Err(bad(param, &value, "waiting, running, delayed or failed")),
                 };
             }
+            Param::WaitMs => {
+                let millis =
+                    number(&value).and_then(|ms| u16::try_from(ms).ok()).filter(|ms| *ms <= MAX_WAIT_MS);
+                let expected = || bad(param, &value, &format!("a whole number from 0 to {MAX_WAIT_MS}"));
+                self.wait_ms = millis.ok_or_else(expected)?;
+            }
+            Param::Busy => self.busy = switch(param, &value)?,
+            Param::Check => self.check = switch(param, &value)?,
             Param::NodeId => self.node_id = Some(value.into_owned()),
             Param::Consistency => {
                 let is_stale = is_second(param, &value, ["linearizable", "stale"])?;

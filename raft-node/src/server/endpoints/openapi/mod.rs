@@ -309,9 +309,9 @@ mod tests {
         requests.count(
             ROUTES.iter().find(|route| route.id == "set"),
             hyper::StatusCode::OK,
-            Duration::from_millis(3),
+            Some(Duration::from_millis(3)),
         );
-        requests.count(None, hyper::StatusCode::NOT_FOUND, Duration::ZERO);
+        requests.count(None, hyper::StatusCode::NOT_FOUND, Some(Duration::ZERO));
         metrics.synced(Duration::from_millis(2));
         metrics.submitted.set(9);
         metrics.persisted.set(7);

@@ -12,7 +12,7 @@ use crate::node::Key;
 use crate::node::access::RequiredAccess;
 use crate::server::endpoints::route::{BYTES, Content, JSON, Route, RouteFlag, RouteHandler, Schemas, refer};
 use crate::server::http::problem::{Code, PROBLEM_JSON};
-use crate::server::http::query::Param;
+use crate::server::http::query::{MAX_WAIT_MS, Param};
 
 /// Describes the operation of a route, and adds the schemas that it refers to.
 pub(super) fn describe(route: &Route, schemas: &mut Schemas) -> Operation {
@@ -229,6 +229,9 @@ fn query_parameter(param: Param, is_required: bool) -> Parameter {
         Param::Limit => ("The most keys or leases to return.", whole_number(1, u64::from(u32::MAX))),
         Param::Queue => ("The queue's name.", text()),
         Param::JobState => ("The default is `failed`.", one_of(["waiting", "running", "delayed", "failed"])),
+        Param::WaitMs => ("How long to wait, in milliseconds.", whole_number(0, MAX_WAIT_MS.into())),
+        Param::Busy => ("`true` lets idle consumers go first, also those at other nodes.", switch()),
+        Param::Check => ("`true` looks for an item that is no job, and then returns at once.", switch()),
         Param::After => ("Only keys after this one.", text()),
         Param::AfterBase64 => (
             "As `after`, for a key that is not text, in base64.",

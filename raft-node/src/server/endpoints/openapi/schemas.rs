@@ -161,6 +161,35 @@ pub(crate) struct TransactionAnswer {
     revision: u64,
 }
 
+/// The result of a write to a queue.
+#[derive(ToSchema)]
+pub(crate) struct QueueWriteAnswer {
+    /// The revision of the write, which is the fencing token of its claims.
+    revision: u64,
+    /// How many jobs are waiting afterwards.
+    waiting: u64,
+    txn: TransactionAnswer,
+    /// The IDs of the new jobs. There are none if the other branch ran.
+    ids: Vec<String>,
+    jobs: Vec<ClaimedJob>,
+    /// The IDs of the jobs that have reached `max_attempts`, and have become failed jobs.
+    failed: Vec<String>,
+}
+
+/// A job that a claim has taken.
+#[derive(ToSchema)]
+pub(crate) struct ClaimedJob {
+    id: String,
+    value: Value,
+    /// The number of this delivery, from 1.
+    attempt: u64,
+    /// The revision at which the job was put.
+    created: u64,
+    /// The lease of its claim. Missing if the job was removed.
+    #[schema(nullable = false)]
+    lease: Option<u64>,
+}
+
 /// The new number.
 #[derive(ToSchema)]
 pub(crate) struct IncrementAnswer {

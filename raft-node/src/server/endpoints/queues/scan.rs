@@ -3,7 +3,8 @@
 
 use std::collections::VecDeque;
 
-use raft_common::api::job_queue::{CLAIMS, DELAYED, ITEMS};
+use raft_common::api::job_queue::{CLAIMS, ITEMS, is_delay};
+use raft_core::kv::job_keys::is_job_id;
 use raft_core::kv::{Excerpt, Key, Keys, Listing, ListingContent, Store, Value};
 
 use crate::api::error::RequestError;
@@ -20,7 +21,8 @@ const VALUE_BYTES: u32 = 128 << 10;
 #[derive(Clone, Copy)]
 pub(super) struct Reader<'a> {
     node: &'a AuthorizedNode,
-    options: ReadOptions,
+    /// Those of a local read.
+    pub(super) options: ReadOptions,
 }
 
 impl<'a> Reader<'a> {
@@ -102,31 +104,28 @@ impl Scan<'_> {
     }
 }
 
-/// Passes the ID and the state of a queue's items to `visit`, while that returns true. Unless
-/// `needs_waiting`, it stops at the last claim. A claim whose item was deleted is ignored.
-pub(super) async fn visit_items(
+/// Returns the first IDs of a queue's running or delayed jobs, which the index only counts. It stops at the
+/// last claim, and ignores one whose item was deleted.
+pub(super) async fn claimed_ids(
     reader: Reader<'_>,
     queue: &str,
     after: Option<&str>,
-    needs_waiting: bool,
-    mut visit: impl FnMut(&str, JobState) -> bool,
-) -> Result<(), RequestError> {
+    state: JobState,
+    limit: usize,
+) -> Result<Vec<String>, RequestError> {
     let [mut items, mut claims] = [ITEMS, CLAIMS].map(|it| reader.scan(format!("{queue}{it}"), after));
-    let delayed = Value::Json(format!("\"{DELAYED}\"").into());
-    while let Some((id, _)) = items.peek().await? {
-        let state = loop {
-            match claims.peek().await? {
-                Some((claim, _)) if claim < id => drop(claims.batch.pop_front()),
-                Some((claim, value)) if claim == id && *value == delayed => break JobState::Delayed,
-                Some((claim, _)) if claim == id => break JobState::Running,
-                None if !needs_waiting => return Ok(()),
-                _ => break JobState::Waiting,
+    let mut ids = Vec::new();
+    while ids.len() < limit
+        && let Some((id, claim)) = claims.peek().await?
+    {
+        if is_job_id(id.as_bytes()) && is_delay(claim) == (state == JobState::Delayed) {
+            while items.peek().await?.is_some_and(|(item, _)| item < id) {
+                items.batch.pop_front();
             }
-        };
-        if !visit(id, state) {
-            break;
+            let has_item = items.peek().await?.is_some_and(|(item, _)| item == id);
+            ids.extend(has_item.then(|| id.to_owned()));
         }
-        items.batch.pop_front();
+        claims.batch.pop_front();
     }
-    Ok(())
+    Ok(ids)
 }
