@@ -403,6 +403,40 @@ bugs! {
     /// A set that keeps the lease of a missing key creates the key.
     IgnoredLeaseCreatesKey,
 
+    // Job queues, and locks that take one write.
+    /// A job's number comes from the queue's counter alone, which a delete or an import lowers.
+    JobNumberFromCounter,
+    /// The generator forgets a number that a put has taken from a counter ahead of it.
+    JobNumberNotRetired,
+    /// A put does not look for a stored job with its ID.
+    PutOverwritesJob,
+    /// A put takes the ID of a failed job.
+    PutIgnoresFailedJob,
+    /// A put runs whatever the conditions of its transaction say.
+    PutIgnoresItsBranch,
+    /// A claim with a TTL does not hide its job.
+    ClaimHidesNothing,
+    /// A claim takes a job that its own transaction removes.
+    ClaimIgnoresItsTransaction,
+    /// A claim leaves the job's due time behind.
+    ClaimKeepsDueTime,
+    /// A job that has used up its attempts is deleted, and not stored as failed.
+    FailedJobDropped,
+    /// A job that may have crashed its consumer is claimed together with others.
+    RedeliveredJobBatched,
+    /// A restore does not build the index of jobs.
+    JobIndexNotRestored,
+    /// The index counts a claim without an item as a job.
+    ClaimWithoutItemCounted,
+    /// The index takes an item for a job although its name is too long for an ID.
+    LongNameIsJob,
+    /// A transaction grants a lease that exists.
+    LeaseGrantedTwice,
+    /// A transaction that is refused still grants its lease.
+    RefusedTransactionGrants,
+    /// A leader accepts the requests for jobs below their cluster version.
+    JobRequestsBeforeTheirLevel,
+
     // etcd's API.
     /// `count` is the length of the page (kine #271).
     CountIsPageLength,
