@@ -27,7 +27,7 @@ pub(super) struct ExpandedClaim {
 }
 
 impl Store {
-    /// Chooses the jobs and the operations of a claim that follows the `given` operations. It changes nothing.
+    /// Chooses the jobs and operations of a claim that follows the `given` operations. It changes nothing.
     pub(super) fn expand_claim<'a>(
         &self,
         queue: &QueueRequest,
@@ -82,8 +82,8 @@ impl Store {
         expanded
     }
 
-    /// How often a job was delivered. Any value but a positive integer counts as zero, so that it cannot block
-    /// the queue.
+    /// How often a job was delivered. Any value but a positive integer counts as zero, so that it cannot
+    /// block the queue.
     fn deliveries(&self, attempts_key: &[u8]) -> u64 {
         let number = self.stored(attempts_key).and_then(|stored| stored.item().value.whole_number());
         number.map_or(0, |number| u64::try_from(number).unwrap_or(0))

@@ -71,7 +71,7 @@ pub fn split_id(key: &[u8]) -> Option<(&[u8], &[u8])> {
 /// Rules out most keys that are no item and no claim, much faster than [`split_id`]. Every write calls it.
 #[inline]
 pub(super) fn may_be_job_key(key: &[u8]) -> bool {
-    // Whatever the length of an ID, its digits include the eight bytes at one of these distances from its end.
+    // For any length of an ID, its digits include the eight bytes at one of these distances from its end.
     const DISTANCES: [usize; 4] = [20, 33, 46, 59];
     const HIGH_BITS: u64 = u64::from_ne_bytes([0xf0; 8]);
     const ZEROS: u64 = u64::from_ne_bytes([b'0'; 8]);

@@ -2,7 +2,7 @@
 //!
 //! The numbers come from the generator of lease ids (`lease_ids.rs`), because no delete or import lowers it,
 //! and a restore raises it. They are also above the queue's counter, from which clients number their jobs if
-//! they do not use this request. If that counter is ahead, the generator remembers the numbers that were taken.
+//! they do not use this request. If that counter is ahead, the generator remembers the numbers taken from it.
 
 use alloc::string::ToString as _;
 use alloc::vec::Vec;

@@ -1,5 +1,5 @@
-//! Clients of job queues and locks, and the checks of what the store does for them. `world/job_queues.rs` runs
-//! them on a cluster.
+//! Clients of job queues and locks, and the checks of what the store does for them. `world/job_queues.rs`
+//! runs them on a cluster.
 
 mod keys;
 mod log_check;
