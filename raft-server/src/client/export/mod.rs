@@ -1,5 +1,6 @@
 //! `client export`: prints the keys of a cluster or a backup as a JSON array. Values keep their exact text.
 
+mod delays;
 mod lifetimes;
 
 use std::io::IsTerminal as _;
@@ -9,7 +10,7 @@ use raft_common::api::rows::{push_key, push_number};
 use raft_common::api::value::{BytesAs, push_json};
 use raft_node::FailureCode;
 use raft_node::offline::read_backup_keys;
-use raft_node::store::{self, KeyValue, Keys, LeaseId, Range, Store};
+use raft_node::store::{self, KeyValue, Keys, LeaseId, Range, Revision, Store};
 
 use super::args::RevisionArg;
 use super::format;
@@ -18,6 +19,7 @@ use super::stdio::{check_backup_source, warn, write_stdout};
 use super::value_type::resembles_bytes;
 use crate::failure::Failure;
 use crate::progress::Progress;
+use delays::{Delay, Delays};
 use lifetimes::{Lifetime, Lifetimes};
 
 /// The output is written once it has this size.
@@ -28,20 +30,27 @@ pub(super) async fn from_cluster(store: &Store, prefix: &str, at: RevisionArg) -
     let range = Range::new(store::prefix(prefix));
     let mut pages = Pages::consistent(at.apply(range.clone()));
     let mut lifetimes = Lifetimes::new(store, range);
-    let mut records = RecordWriter::new();
-    let mut omitted = Omitted::default();
+    let mut export = ClusterExport {
+        records: RecordWriter::new(),
+        delays: at.revision.map(|revision| Delays::new(store, prefix, Revision(revision))),
+        omitted: Omitted::default(),
+        failed_jobs: 0,
+    };
     while let Some(page) = pages.next(store).await.map_err(explain_compaction)? {
         for (item, lifetime) in page.items.iter().zip(lifetimes.of_next_page(&page.items).await?) {
-            match lifetime {
-                Lifetime::Unlimited => records.add(item, None)?,
-                Lifetime::Leased { lease, remaining_ms } => records.add(item, Some((lease, remaining_ms)))?,
-                Lifetime::Unknown => omitted.unknown += 1,
-                Lifetime::Ended => omitted.ended += 1,
-            }
+            export.add(item, lifetime).await?;
         }
     }
+    let ClusterExport { records, omitted, failed_jobs, .. } = export;
     let is_empty = records.count == 0;
     records.finish()?;
+    if failed_jobs > 0 {
+        let jobs = if failed_jobs == 1 { "job" } else { "jobs" };
+        warn(format!(
+            "exported {failed_jobs} delayed {jobs} as failed, because no due time is stored: after the \
+             import, client queue retry makes a job due"
+        ));
+    }
     match omitted.message(at) {
         // An undo would restore nothing.
         Some(message) if is_empty && at.revision.is_some() => return Err(Failure::general(message)),
@@ -49,6 +58,47 @@ pub(super) async fn from_cluster(store: &Store, prefix: &str, at: RevisionArg) -
         None => {}
     }
     Ok(())
+}
+
+/// Decides which records the keys of a cluster become.
+struct ClusterExport<'a> {
+    records: RecordWriter,
+    /// `None` at the latest revision, where a delay that has ended is over.
+    delays: Option<Delays<'a>>,
+    omitted: Omitted,
+    /// The number of delayed jobs that were exported as failed ones.
+    failed_jobs: u64,
+}
+
+impl ClusterExport<'_> {
+    async fn add(&mut self, item: &KeyValue, lifetime: Lifetime) -> Result<(), Failure> {
+        let failed_job = self.delays.as_mut().and_then(|delays| delays.failed_job_for(item));
+        let lease = match lifetime {
+            Lifetime::Unlimited => None,
+            Lifetime::Leased { lease, remaining_ms } => Some((lease, remaining_ms)),
+            Lifetime::Unknown => {
+                self.omitted.unknown += 1;
+                return Ok(());
+            }
+            Lifetime::Ended => return self.add_ended(item).await,
+        };
+        let Some(keys) = failed_job else { return self.records.add(item, lease) };
+        self.failed_jobs += 1;
+        keys.iter().try_for_each(|key| self.records.add(key, lease))
+    }
+
+    async fn add_ended(&mut self, item: &KeyValue) -> Result<(), Failure> {
+        let delay = match &mut self.delays {
+            Some(delays) => delays.of_claim(item).await.map_err(explain_compaction)?,
+            None => None,
+        };
+        match delay {
+            Some(Delay::Remaining { ttl_ms }) => self.records.add(item, item.lease.zip(Some(ttl_ms)))?,
+            Some(Delay::Over | Delay::Unknown) => {}
+            None => self.omitted.ended += 1,
+        }
+        Ok(())
+    }
 }
 
 /// Counts the keys that an export leaves out, by their [`Lifetime`].

@@ -1,0 +1,58 @@
+"""`client export --revision` and `client queue` with the jobs that the store numbers."""
+
+import json
+import time
+from pathlib import Path
+from typing import Any
+
+from raft_harness.cli_fixtures import Cli
+
+DAY_MS = 86_400_000
+
+
+def write(cli: Cli, **fields: Any) -> Any:
+    return cli.node.http.post("/api/queues/write", {"queue": "app/mail", **fields}).ok()
+
+
+def delayed(value: Any, due_in_ms: int) -> dict[str, Any]:
+    return {"value": value, "delay_ms": DAY_MS, "due_ms": int(time.time() * 1000) + due_in_ms}
+
+
+def test_delays_survive_an_undo(client_cli: Cli, tmp_path: Path) -> None:
+    # The due times take more than one read.
+    later = write(client_cli, put=[delayed("later", DAY_MS // 2)] * 1002)["ids"]
+    jobs = [delayed("due", -1), delayed("never stored", DAY_MS), delayed("delayed again", -1)]
+    _, missing, again = write(client_cli, put=jobs)["ids"]
+    client_cli.ok("delete", f"app/mail/due/{missing}")
+    claim = {"key": f"app/mail/claims/{again}", "value": "delayed", "ttl_ms": DAY_MS}
+    revision = client_cli.node.http.post("/api/set", claim).ok()["revision"]
+    client_cli.ok("delete", "--prefix", "app/")
+
+    export = client_cli.run("export", "app/", "--revision", str(revision))
+    assert "exported 2 delayed jobs as failed" in export.err
+    assert "left out" not in export.err
+    ttls = {record["key"][-20:]: record["ttl_ms"] for record in json.loads(export.out) if "ttl_ms" in record}
+    assert list(ttls) == later
+    assert all(DAY_MS // 3 < ttl <= DAY_MS // 2 for ttl in ttls.values())
+
+    (tmp_path / "export").write_text(export.out)
+    client_cli.ok("import", str(tmp_path / "export"), "--if-absent")
+    counts = client_cli.node.http.get("/api/queues/counts?queue=app/mail").ok()
+    assert counts == {"waiting": 1, "running": 0, "delayed": 1002, "failed": 2}
+    failed = client_cli.json("queue", "jobs", "app/mail")["jobs"]
+    assert [job["id"] for job in failed] == [missing, again]
+    assert all("the end of its delay is unknown" in job["error"] for job in failed)
+
+
+def test_a_drained_queue_is_listed_and_other_counters_are_not(client_cli: Cli) -> None:
+    write(client_cli, put=[{"value": 1}, {"value": 2}])
+    write(client_cli, claim={"limit": 2})
+    client_cli.node.http.set_key("app/login/last", 1_800_000_000_000).ok()
+    assert [queue["name"] for queue in client_cli.json("queue", "list")["queues"]] == ["app/mail"]
+
+
+def test_queue_jobs_warns_of_an_item_that_is_no_job(client_cli: Cli) -> None:
+    client_cli.ok("set", "app/mail/items/order-7", "ship")
+    listed = client_cli.run("queue", "jobs", "app/mail", "--state", "waiting")
+    assert (listed.code, listed.out) == (0, "app/mail has no waiting jobs\n")
+    assert "app/mail/items/order-7 is not delivered" in listed.err
