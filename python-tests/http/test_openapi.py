@@ -98,6 +98,10 @@ def test_responses_are_as_described(shared_cluster: Cluster, document: dict[str,
     check(document, "/api/delete", "post", http.delete_key("k"))
     check(document, "/api/state_machine", "get", http.get("/api/state_machine"))
     check(document, "/api/session", "post", http.post("/api/session", {"client": "c"}))
+    for fields in ({"put": [{"value": 1}, {"value": 2}]}, {"claim": {"limit": 1, "ttl_ms": 9000}}):
+        check(document, "/api/queues/write", "post", http.post("/api/queues/write", {"queue": "q", **fields}))
+    for path in ("/api/queues/wait", "/api/queues/counts", "/api/queues/jobs"):
+        check(document, path, "get", http.get(f"{path}?queue=q"))
     check(document, "/api/snapshot", "post", http.post("/api/snapshot", {}))
     for node in shared_cluster:
         for path in ("/health", "/api/status", "/api/quota", "/api/why", "/api/history"):
@@ -148,6 +152,11 @@ BODIES: list[tuple[str, Any, bool]] = [
     ("/api/txn", {"if": [{"key": "k"}]}, False),
     ("/api/txn", {"then": [{"get": {"key": "k"}, "delete": {"key": "k"}}]}, False),
     ("/api/txn", {"then": [{"get": {"key": "k", "order": "random"}}]}, False),
+    ("/api/queues/write", {"queue": "q", "put": [{"value": None}, {}], "put_in": "else", "txn": {}}, True),
+    ("/api/queues/write", {"queue": "q", "put": [{"value": 1, "priority": 10}]}, False),
+    ("/api/queues/write", {"queue": "q", "claim": {"ttl_ms": 9000}}, False),
+    ("/api/queues/write", {"grant": {"lease": 0, "ttl_ms": 9000}}, False),
+    ("/api/queues/write", {"txn": {"when": []}}, False),
     ("/api/leases", {"ttl_ms": 9000}, True),
     ("/api/leases", {"ttl_ms": 9000, "lease": 0}, False),
     ("/api/members", {"node_id": "node_0", "priority": 0}, True),

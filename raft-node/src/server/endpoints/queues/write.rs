@@ -3,7 +3,6 @@
 use std::io::Write as _;
 
 use bytes::Bytes;
-use raft_common::api::protocol::MAX_LEASE;
 use raft_common::api::value::{self, BytesAs};
 use raft_core::kv::job_keys::job_id;
 use raft_core::kv::{
@@ -14,7 +13,7 @@ use raft_core::types::LogIndex;
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 use utoipa::ToSchema;
-use utoipa::openapi::{ObjectBuilder, Ref};
+use utoipa::openapi::Ref;
 
 use super::super::json_request::{JsonRequest, JsonResult};
 use crate::api::error::RequestError;
@@ -44,17 +43,12 @@ fn transaction_schema() -> Ref {
     Ref::from_schema_name("Transaction")
 }
 
-fn lease_schema() -> ObjectBuilder {
-    let number = ObjectBuilder::new().schema_type(utoipa::openapi::Type::Integer);
-    number.minimum(Some(1)).maximum(Some(MAX_LEASE))
-}
-
 /// A lease to create before the transaction.
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct LeaseGrant {
     #[serde(deserialize_with = "whole")]
-    #[schema(schema_with = lease_schema)]
+    #[schema(minimum = 1, maximum = 9_223_372_036_854_775_807_u64)]
     lease: u64,
     #[serde(deserialize_with = "whole")]
     #[schema(minimum = 1, maximum = 315_360_000_000_u64)]
@@ -102,7 +96,7 @@ enum PutBranch {
 struct JobClaim {
     /// The most jobs to take. A claim visits at most 256, and stops after 1 MiB.
     #[serde(deserialize_with = "whole")]
-    #[schema(maximum = 4_294_967_295_u32)]
+    #[schema(format = Int64, maximum = 4_294_967_295_u32)]
     limit: u32,
     /// The TTL of each job's lease. Without it, the jobs are removed.
     #[serde(default, deserialize_with = "maybe_whole")]
@@ -110,7 +104,7 @@ struct JobClaim {
     ttl_ms: Option<u64>,
     /// A job that was delivered so often becomes a failed job instead.
     #[serde(default, deserialize_with = "maybe_whole")]
-    #[schema(maximum = 4_294_967_295_u32)]
+    #[schema(format = Int64, maximum = 4_294_967_295_u32)]
     max_attempts: Option<u32>,
 }
 
