@@ -10,7 +10,7 @@ import pytest
 from raft_harness import TIMEOUT, MakeCluster, etcd_data
 from raft_harness.cli import raft_server, run_client
 from raft_harness.cli_fixtures import Cli
-from raft_harness.job_queues import fail_celery_task, fail_job
+from raft_harness.job_queues import fail_celery_task, fail_job, failed_numbers
 from raft_py import Key, Prefix, Queue, RaftClient
 
 CELERY_COLUMNS = ["QUEUE", "WAITING", "UNACKNOWLEDGED", "DELAYED"]
@@ -30,23 +30,22 @@ def counts(cli: Cli, *prefix: str) -> dict[str, Any]:
 def test_a_failed_job_is_shown_retried_and_discarded(client_cli: Cli, client: RaftClient) -> None:
     fail_job(client, "mail", b"ann", "no mailbox")
     queue = fail_job(client, "mail", {"to": "bob"})
-    queue.put("delayed", delay=600)
-    queue.put("running")
-    queue.put("waiting")
+    ann, bob = failed_numbers(client, "mail")
+    ids = [queue.put("delayed", delay=600), queue.put("running"), queue.put("waiting")]
     with queue.claim():
         assert client_cli.ok("queue").splitlines()[:6] == [
             "QUEUE  WAITING  RUNNING  DELAYED  FAILED",
             "mail   1        1        1        2",
             "",
             "Latest failed jobs:",
-            'mail 2  {"to":"bob"}',
+            f'mail {bob}  {{"to":"bob"}}',
             "  ValueError: refused",
         ]
-        for number, state in enumerate(["delayed", "running", "waiting"], 3):
+        for number, state in zip(map(int, ids), ["delayed", "running", "waiting"], strict=True):
             assert client_cli.ok("queue", "jobs", "mail", "--state", state) == f'mail {number}  "{state}"\n'
-    assert client_cli.ok("queue", "retry", "mail", "1") == "requeued job 1 of the queue mail\n"
-    assert "no failed job 1" in client_cli.run("queue", "discard", "mail", "1").err
-    client_cli.ok("queue", "discard", "mail", f"{2:020}")
+    assert client_cli.ok("queue", "retry", "mail", str(ann)) == f"requeued job {ann} of the queue mail\n"
+    assert f"no failed job {ann}" in client_cli.run("queue", "discard", "mail", str(ann)).err
+    client_cli.ok("queue", "discard", "mail", f"{bob:020}")
     assert (queue.get(0), queue.get(0), client.keys("mail/errors/")) == (b"ann", "waiting", [])
     assert client_cli.ok("queue", "jobs", "mail") == "mail has no failed jobs\n"
     assert "no queue mial" in client_cli.run("queue", "jobs", "mial").err
@@ -54,8 +53,9 @@ def test_a_failed_job_is_shown_retried_and_discarded(client_cli: Cli, client: Ra
 
 def test_all_failed_jobs_are_retried_or_discarded(client_cli: Cli, client: RaftClient) -> None:
     queue = fail_job(client, "mail", b"\xff")
-    client.txn([], [Key(f"mail/failed/{n:020}").set(n) for n in range(2, 503)])
-    before = client.set(f"mail/items/{7:020}", "another job")
+    [first] = failed_numbers(client, "mail")
+    client.txn([], [Key(f"mail/failed/{first + n - 1:020}").set(n) for n in range(2, 503)])
+    before = client.set(f"mail/items/{first + 6:020}", "another job")
     assert client_cli.ok("queue", "retry", "mail", "--all") == "requeued 501 jobs of the queue mail\n"
     assert client.set("mark", 0) - before < 10
     assert (queue.get(0), queue.get(0), client.keys("mail/errors/")) == (b"\xff", 2, [])
@@ -158,7 +158,7 @@ def test_stored_text_is_escaped_and_shortened(client_cli: Cli, client: RaftClien
     text = "a&b\x1b[2J\x9b\u202e\r\n"
     queue = fail_job(client, text, text * 30_000, text)
     fail_celery_task(client_cli.node.address, text)
-    for command in ([], ["jobs", text], ["retry", text, "1"]):
+    for command in ([], ["jobs", text], ["retry", text, str(failed_numbers(client, text)[0])]):
         output = client_cli.ok("queue", *command)
         assert "\\u001b[2J" in output
         assert output.replace("\n", "").isprintable()
@@ -218,6 +218,7 @@ def test_tokens(make_cluster: MakeCluster, tmp_path: Path) -> None:
     with RaftClient([cluster[0].address], token=root, timeout=TIMEOUT) as client:
         for name in ("a", "b", "c", "d"):
             fail_job(client, name, name)
+        ids = {name: str(failed_numbers(client, name)[0]) for name in "abc"}
     for role in ("read", "write"):
         prefixes = ["--prefix=a/", "--prefix=b/failed/", "--prefix=d"]
         token = Cli(cluster[0], tmp_path / "root").run("tokens", "add", role, "--role", role, *prefixes)
@@ -225,5 +226,5 @@ def test_tokens(make_cluster: MakeCluster, tmp_path: Path) -> None:
         cli = Cli(cluster[0], tmp_path / role)
         assert list(counts(cli)) == ["a", "d"]
         assert [job["queue"] for job in cli.json("queue")["failed_jobs"]] == ["d", "a"]
-        codes = [cli.run("queue", "retry", name, "1").code for name in "abc"]
+        codes = [cli.run("queue", "retry", name, ids[name]).code for name in "abc"]
         assert codes == [0 if role == "write" else 2, 2, 2]

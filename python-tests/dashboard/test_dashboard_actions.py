@@ -8,7 +8,7 @@ from raft_harness import LONG_ELECTION_TIMEOUTS, TIMEOUT, Cluster, eventually
 from raft_harness.browser import TIMEOUT_MS, Dashboard
 from raft_harness.browser_fixtures import OpenDashboard
 from raft_harness.cluster import Node
-from raft_harness.job_queues import fail_job
+from raft_harness.job_queues import fail_job, failed_numbers
 from raft_py import RaftClient
 
 CLUSTER_ARGUMENTS = LONG_ELECTION_TIMEOUTS
@@ -194,6 +194,7 @@ def test_a_double_click_retries_one_job(
 ) -> None:
     for n in range(12):
         queue = fail_job(client, "mail", n)
+    first = failed_numbers(client, "mail")[0]
     dashboard = open_dashboard(node, view="queues?queue=mail&state=failed")
     rows = dashboard.find("#job-rows li")
     retry = rows.nth(8).get_by_role("button", name="Retry")
@@ -205,7 +206,7 @@ def test_a_double_click_retries_one_job(
     dashboard.page.mouse.down(click_count=2)
     dashboard.page.mouse.up(click_count=2)
     rows.first.get_by_role("button", name="Retry").click()
-    expect(dashboard.find("#job-outcome")).to_have_text("Job 1 of mail was requeued.")
+    expect(dashboard.find("#job-outcome")).to_have_text(f"Job {first} of mail was requeued.")
     assert queue.counts().failed == 10
 
 
@@ -213,6 +214,6 @@ def test_an_edited_job_keeps_its_exception(
     node: Node, client: RaftClient, open_dashboard: OpenDashboard
 ) -> None:
     fail_job(client, "mail", "ann", "no such user")
-    client.set(f"mail/failed/{1:020}", "anne")
+    client.set(client.keys("mail/failed/")[0], "anne")
     dashboard = open_dashboard(node, view="queues")
     assert "no such user" in dashboard.text(".jobs .exception")

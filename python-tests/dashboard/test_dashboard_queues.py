@@ -8,7 +8,7 @@ from raft_harness import LONG_ELECTION_TIMEOUTS, TIMEOUT, Cluster
 from raft_harness.browser import NARROW, TIMEOUT_MS, WIDE
 from raft_harness.browser_fixtures import MakeDashboardServer, OpenDashboard
 from raft_harness.incident_diagram import assert_accessible, assert_fits
-from raft_harness.job_queues import fail_celery_task, fail_job
+from raft_harness.job_queues import fail_celery_task, fail_job, failed_numbers
 from raft_py import QueueCounts, RaftClient
 
 CLUSTER_ARGUMENTS = LONG_ELECTION_TIMEOUTS
@@ -83,13 +83,14 @@ def test_retry_and_discard_by_keyboard(
     dashboard = open_dashboard(make_dashboard_server(shared_cluster))
     dashboard.page.get_by_role("button", name="Retry").focus()
     fail_job(client, "mail", "bob")
+    ann, bob = failed_numbers(client, "mail")
     expect(dashboard.find("#job-rows li")).to_have_count(2)
     dashboard.page.keyboard.press("Enter")
-    expect(dashboard.find("#job-outcome")).to_have_text("Job 1 of mail was requeued.")
+    expect(dashboard.find("#job-outcome")).to_have_text(f"Job {ann} of mail was requeued.")
     # Discard, Cancel, Discard, and confirm.
     for key in ("Tab", "Tab", "Tab", "Enter", "Enter", "Enter", "Shift+Tab", "Enter"):
         dashboard.page.keyboard.press(key)
-    expect(dashboard.find("#job-outcome")).to_have_text("Job 2 of mail was discarded.")
+    expect(dashboard.find("#job-outcome")).to_have_text(f"Job {bob} of mail was discarded.")
     expect(dashboard.find("#queue-rows td")).to_have_text(["1", "0", "0", "0"])
     assert (queue.get(0), client.keys()) == (b"ann", ["mail/last"])
 

@@ -72,7 +72,10 @@ def test_jobs_are_put_claimed_and_counted(shared_cluster: Cluster) -> None:
 
 def test_a_write_grants_a_lease_and_puts_in_one_branch(shared_cluster: Cluster) -> None:
     node = shared_cluster[0]
-    txn = {"if": [{"key": "held", "absent": True}], "then": [{"set": {"key": "held", "value": 1, "lease": 7}}]}
+    txn = {
+        "if": [{"key": "held", "absent": True}],
+        "then": [{"set": {"key": "held", "value": 1, "lease": 7}}],
+    }
     fields = {"txn": txn, "put": [{"value": 1}], "put_in": "else"}
     first = write(node, "branch", grant={"lease": 7, "ttl_ms": 600_000}, **fields)
     assert (first["txn"]["succeeded"], first["ids"]) == (True, [])

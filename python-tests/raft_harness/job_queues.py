@@ -33,3 +33,8 @@ def fail_celery_task(address: str, reason: str, prefix: str | None = None) -> No
         # A pooled connection would not declare the queue again after a test has emptied the store.
         with app.connection_for_write() as connection:
             report.apply_async(["eve"], task_id="third", connection=connection)
+
+
+def failed_numbers(client: RaftClient, name: str) -> list[int]:
+    """Returns the IDs of a queue's failed jobs as the CLI and the dashboard show them."""
+    return [int(key[-20:]) for key in client.keys(f"{name}/failed/")]

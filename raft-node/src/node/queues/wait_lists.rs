@@ -200,3 +200,6 @@ impl Drop for ProposedJobs<'_> {
         });
     }
 }
+
+#[cfg(test)]
+mod tests;
