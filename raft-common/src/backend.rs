@@ -13,6 +13,7 @@ use crate::api::{Changes, Deleted, Item, Request, Value, WatchRequest, Written};
 use crate::call::Options;
 use crate::cluster_version::KnownVersion;
 use crate::failure::Failure;
+use crate::job_waits::JobWaits;
 use crate::leases::LeaseRegistry;
 use crate::system::background::Spawner;
 
@@ -120,6 +121,9 @@ pub trait Backend: Debug + Send + Sync + 'static {
 
     /// Returns the leases that this client or node renews.
     fn lease_registry(&self) -> &LeaseRegistry;
+
+    /// Returns the callers of this client or node that wait for jobs.
+    fn job_waits(&self) -> &JobWaits;
 
     /// Returns the runtime for locks and leases.
     fn background(&self) -> &Spawner;

@@ -8,6 +8,7 @@ pub mod call;
 pub mod cluster_version;
 pub mod export_format;
 pub mod failure;
+pub mod job_waits;
 pub mod leases;
 pub mod lock;
 pub mod network;

@@ -12,7 +12,7 @@ use raft_common::wait::{ProcessLocal, Waiter};
 use serde::de::DeserializeOwned;
 
 use super::lock::wait_for_background;
-use super::{Call, Failure, Leader, Lease, Lock, LockOptions, Watcher};
+use super::{Call, Failure, Leader, Lease, Lock, LockOptions, Queue, QueueOptions, Watcher};
 use crate::client::Readiness;
 use crate::store::{
     Compare, Consistency, Deleted, IntoKeys, IntoValue, Item, KeyValue, LeaseId, LeaseInfo, Op,
@@ -133,6 +133,12 @@ impl BlockingStore {
         call: Call<'_>,
     ) -> Result<Lock, Failure> {
         Lock::campaign(&self.waiter, &self.store, name, value, options, call)
+    }
+
+    /// As [`Store::queue`].
+    #[must_use]
+    pub fn queue(&self, name: &str, options: QueueOptions) -> Queue {
+        Queue::new(self.store.queue(name, options), &self.waiter)
     }
 
     /// As [`Store::release_all`]. It also works after the client was stopped.

@@ -7,7 +7,7 @@ use raft_common::failure::{Failure, FailureCode};
 use raft_common::leases::keep_alive::LeaseBackend;
 use raft_common::leases::{REVOKE_TIMEOUT, Revocations};
 use raft_common::system::background::ActiveRuntime;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::{Consistency, LeaseId, LeaseInfo, Range, Store};
 
@@ -60,7 +60,7 @@ impl Store {
         }
     }
 
-    /// Releases all locks and automatically renewed leases of this client or node, including those that were
+    /// Releases all locks, jobs and automatically renewed leases of this client or node, including those that were
     /// just dropped. Holders lose their locks, and waiters get `Interrupted`. Call it before a client's
     /// program exits. Stopping a node does the same.
     ///
@@ -75,8 +75,11 @@ impl Store {
     }
 
     async fn revoke_all(&self, leases: Revocations, limit: Duration) -> Result<(), Failure> {
+        // A revocation would count the attempt of a job that is on its way back to its queue.
+        let began = Instant::now();
+        let _ = timeout(limit / 2, self.backend.job_waits().writes_ended()).await;
         leases
-            .run(limit, |lease, timeout| async move { self.with_timeout(timeout).revoke_lease(lease).await })
+            .run(limit - began.elapsed().min(limit / 2), |lease, timeout| async move { self.with_timeout(timeout).revoke_lease(lease).await })
             .await
     }
 

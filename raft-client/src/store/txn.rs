@@ -80,12 +80,21 @@ impl From<Condition> for Compare {
 /// An operation of a transaction.
 #[derive(Clone, Debug)]
 #[must_use]
-pub struct Op(Result<Operation, Failure>);
+pub struct Op(
+    Result<Operation, Failure>,
+    /// The nested transaction that it runs, if it adds a prepared job.
+    Option<Box<Block>>,
+);
 
 impl Op {
     pub(super) fn put(key: impl AsRef<[u8]>, value: impl IntoValue, lease: Attach) -> Op {
         let set = |value| Set { key: key_bytes(key), value: Some(value), lease, previous: false };
-        Op(value.into_value().map(set).map(Operation::Set))
+        Op(value.into_value().map(set).map(Operation::Set), None)
+    }
+
+    /// Runs a valid block, whose first condition is on the key that it writes.
+    pub(crate) fn nested(block: Block) -> Op {
+        Op(Ok(Operation::Transact(0)), Some(Box::new(block)))
     }
 
     /// Sets a key, and detaches it from its lease.
@@ -100,7 +109,7 @@ impl Op {
 
     /// Sets a key that is deleted after `ttl`.
     pub fn set_with_ttl(key: impl AsRef<[u8]>, value: impl IntoValue, ttl: Duration) -> Op {
-        Op(millis(ttl).and_then(|ttl_ms| Op::put(key, value, Attach::New { ttl_ms }).0))
+        Op(millis(ttl).and_then(|ttl_ms| Op::put(key, value, Attach::New { ttl_ms }).0), None)
     }
 
     /// Deletes keys.
@@ -112,7 +121,7 @@ impl Op {
     pub fn get(range: impl Into<Range>) -> Op {
         let Range(request) = range.into();
         if request.revision.is_some() {
-            return Op(Err(Failure::bad_request("a transaction cannot read at a revision: read a range")));
+            return Op(Err(Failure::bad_request("a transaction cannot read at a revision: read a range")), None);
         }
         Operation::Get(request.remainder()).into()
     }
@@ -132,6 +141,9 @@ impl Op {
 
     /// Returns the keys that it uses.
     pub(super) fn keys(&self) -> Result<Keys, Failure> {
+        if let Some(block) = &self.1 {
+            return Ok(block.conditions[0].keys.clone());
+        }
         match self.0.as_ref().map_err(Failure::clone)?.effect() {
             Effect::Set(Set { value: None, .. } | Set { lease: Attach::Same, .. }) | Effect::Transact(_) => {
                 Err(Failure::bad_request("a typed transaction cannot be nested, or keep a value or a lease"))
@@ -156,7 +168,7 @@ impl Op {
 
 impl From<Operation> for Op {
     fn from(operation: Operation) -> Op {
-        Op(Ok(operation))
+        Op(Ok(operation), None)
     }
 }
 
@@ -211,10 +223,29 @@ impl Txn {
             }
         }
         for operation in self.then.iter().chain(&self.otherwise) {
-            let value = operation.0.as_ref().ok().and_then(|operation| operation.effect().given_value());
-            bytes += of_keys(&operation.keys()?) + value.map_or(0, |value| value.len());
+            let nested = operation.1.iter().flat_map(|block| &block.then);
+            let values = operation.0.iter().chain(nested).filter_map(|it| it.effect().given_value());
+            bytes += of_keys(&operation.keys()?) + values.map(|value| value.len()).sum::<usize>();
         }
         Ok(bytes)
+    }
+
+    /// Numbers the nested transactions from `first` on, and returns them.
+    fn number_nested(&mut self, first: u32) -> Vec<Block> {
+        let mut blocks = Vec::new();
+        for Op(operation, nested) in self.then.iter_mut().chain(&mut self.otherwise) {
+            if let Some(block) = nested {
+                *operation = Ok(Operation::Transact(first + blocks.len() as u32));
+                blocks.push(Block::clone(block));
+            }
+        }
+        blocks
+    }
+
+    /// Validates it. Fences count as plain conditions.
+    pub(crate) fn into_transaction(mut self) -> Result<Transaction, Failure> {
+        let nested = self.number_nested(1);
+        Ok(Transaction { blocks: std::iter::once(self.build()?).chain(nested).collect() })
     }
 
     pub(crate) fn build(self) -> Result<Block, Failure> {
@@ -258,9 +289,10 @@ impl Store {
     ///
     /// `TooLarge` if a read could return none of its keys, because the earlier ones have returned 8 MiB. If
     /// the transaction has also written, the code is `ResultLost`.
-    pub async fn txn(&self, txn: Txn) -> Result<TxnResponse, Failure> {
+    pub async fn txn(&self, mut txn: Txn) -> Result<TxnResponse, Failure> {
         let fences: Vec<_> = txn.conditions.iter().flat_map(|compare| compare.fences.clone()).collect();
         let is_fenced = !fences.is_empty();
+        let nested = txn.number_nested(1 + u32::from(is_fenced));
         let mut blocks = vec![txn.build()?];
         let otherwise = &mut blocks[0].otherwise;
         let writes_otherwise = otherwise.iter().any(|operation| !matches!(operation, Operation::Get(_)));
@@ -271,19 +303,32 @@ impl Store {
             otherwise.insert(0, Operation::Transact(1));
             blocks.push(Block { conditions: fences, then, otherwise: Vec::new() });
         }
+        blocks.extend(nested);
         let (result, revision) = self.backend.transact(Transaction { blocks }, self.options).await?;
         if result.first_omitted_read().is_some() {
             return Err(raft_common::failure::omitted_read(result.has_writes()));
         }
         let succeeded = result.succeeded;
-        let mut results = result.results;
-        let lock_lost = matches!(results[..], [OperationResult::Transacted { succeeded: false, .. }, ..]);
+        let mut results = result.results.into_iter();
+        let fence = if is_fenced && !succeeded { results.next() } else { None };
+        let lock_lost = matches!(fence, Some(OperationResult::Transacted { succeeded: false, .. }));
         if lock_lost && writes_otherwise {
             return Err(lock_lost_failure());
         }
-        results.retain(|result| !matches!(result, OperationResult::Transacted { .. }));
-        Ok(TxnResponse { succeeded, lock_lost, results, revision })
+        Ok(TxnResponse { succeeded, lock_lost, results: without_nested(results), revision })
     }
+}
+
+/// Leaves one result for each operation.
+fn without_nested(mut results: impl Iterator<Item = OperationResult>) -> Vec<OperationResult> {
+    let mut outer = Vec::new();
+    while let Some(mut result) = results.next() {
+        if let OperationResult::Transacted { operations, .. } = &mut result {
+            results.by_ref().take(std::mem::take(operations) as usize).for_each(drop);
+        }
+        outer.push(result);
+    }
+    outer
 }
 
 pub(super) fn lock_lost_failure() -> Failure {

@@ -167,6 +167,7 @@ fn start_here(
         lifecycle: lifecycle_receiver,
         local_sessions: Default::default(),
         local_leases: Default::default(),
+        local_job_waits: Default::default(),
         background: Default::default(),
         stop_requested: watch::Sender::new(false),
         is_draining: false.into(),

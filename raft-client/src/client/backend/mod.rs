@@ -18,6 +18,7 @@ use raft_common::backend::{
 use raft_common::call::Options;
 use raft_common::failure::FailureReason;
 use raft_common::failure::{Failure, FailureCode};
+use raft_common::job_waits::JobWaits;
 use raft_common::leases::LeaseRegistry;
 use raft_common::system::background::Spawner;
 use raft_core::kv::{LeaseId, LeaseInfo, Page, Transaction, TransactionResult};
@@ -244,6 +245,10 @@ impl Backend for HttpBackend {
 
     fn lease_registry(&self) -> &LeaseRegistry {
         &self.0.shared.lease_registry
+    }
+
+    fn job_waits(&self) -> &JobWaits {
+        &self.0.shared.job_waits
     }
 
     fn background(&self) -> &Spawner {

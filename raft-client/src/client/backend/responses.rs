@@ -18,7 +18,7 @@ fn malformed(error: impl Display) -> Failure {
     Failure::new(FailureCode::Protocol, format!("cannot parse the response: {error}"))
 }
 
-fn parse<'a, T: Deserialize<'a>>(json: &'a [u8]) -> Result<T, Failure> {
+pub(crate) fn parse<'a, T: Deserialize<'a>>(json: &'a [u8]) -> Result<T, Failure> {
     serde_json::from_slice(json).map_err(malformed)
 }
 

@@ -1,0 +1,286 @@
+//! Job queues. They share their jobs with Python's `Queue` of the same name.
+//!
+//! ```no_run
+//! use raft_client::queue::QueueOptions;
+//! use raft_client::store::ValueExt as _;
+//! use raft_client::{Client, ClientConfig, Failure};
+//!
+//! # async fn run() -> Result<(), Failure> {
+//! let queue = Client::new(ClientConfig::default())?.store().queue("mail", QueueOptions::default());
+//! queue.put("ann@example.com").await?;
+//! let jobs = queue.jobs(1);
+//! loop {
+//!     let job = jobs.next().await?;
+//!     println!("sending to {}", job.value().decode::<String>()?);
+//!     job.ack([]).await?;
+//! }
+//! # }
+//! ```
+
+mod claim;
+mod failed;
+mod job;
+mod jobs;
+mod put;
+mod removed;
+mod settle;
+mod transactions;
+mod version_9;
+mod wait;
+mod write;
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use raft_common::api::job_queue::DELAYED;
+use raft_common::failure::{Failure, FailureCode};
+use raft_common::job_waits::QueueWaits;
+use raft_core::kv::job_keys::{ATTEMPTS, CLAIMS, DUE, ITEMS, MAX_NAME_LEN, is_job_id, job_id};
+use raft_core::kv::{Condition, OperationResult, Operand};
+use raft_fork::sync::Mutex;
+use serde::Deserialize;
+
+use crate::client::backend::responses;
+use crate::client::encoded;
+use crate::store::{Consistency, Store, is_unsupported, millis};
+pub use failed::FailedJob;
+pub use job::Job;
+pub use jobs::Jobs;
+pub use put::{PreparedPut, PutOptions};
+use transactions::{JobKeys, delay_of, equals, first_match, text};
+#[doc(hidden)]
+pub use {removed::RemovedJob, settle::Settlement};
+
+const LOG_TARGET: &str = "raft_node::queue";
+/// The pause before a request is repeated in an outage.
+const RETRY_DELAY: Duration = Duration::from_millis(100);
+
+/// How the consumers of a [`Queue`] treat its jobs. The cluster does not store these options.
+#[derive(Clone, Copy, Debug)]
+#[must_use]
+pub struct QueueOptions {
+    ttl: Duration,
+    max_attempts: Option<u32>,
+    retry_delay: Duration,
+    renews_through_outages: bool,
+    item_ttl: Option<Duration>,
+    collects_warnings: bool,
+}
+
+impl Default for QueueOptions {
+    fn default() -> QueueOptions {
+        QueueOptions {
+            ttl: Duration::from_secs(10),
+            max_attempts: Some(5),
+            retry_delay: Duration::ZERO,
+            renews_through_outages: false,
+            item_ttl: None,
+            collects_warnings: false,
+        }
+    }
+}
+
+impl QueueOptions {
+    /// Sets the time until the job of a dead consumer is redelivered: 10 seconds by default. A job may run
+    /// for longer.
+    pub fn ttl(self, ttl: Duration) -> QueueOptions {
+        QueueOptions { ttl, ..self }
+    }
+
+    /// Sets how often a job is claimed before it becomes a failed job: 5 by default. `None` means no limit.
+    pub fn max_attempts(self, max_attempts: Option<u32>) -> QueueOptions {
+        QueueOptions { max_attempts, ..self }
+    }
+
+    /// Sets the time until a released job is redelivered: zero by default.
+    pub fn retry_delay(self, retry_delay: Duration) -> QueueOptions {
+        QueueOptions { retry_delay, ..self }
+    }
+}
+
+/// For the bindings.
+#[doc(hidden)]
+impl QueueOptions {
+    /// Renews a claim until the cluster says that it has expired. Otherwise the consumer gives it up as soon
+    /// as it may have expired.
+    pub fn renews_through_outages(self, renews_through_outages: bool) -> QueueOptions {
+        QueueOptions { renews_through_outages, ..self }
+    }
+
+    /// Sets the TTL of a [`RemovedJob`] that is put back.
+    pub fn item_ttl(self, item_ttl: Option<Duration>) -> QueueOptions {
+        QueueOptions { item_ttl, ..self }
+    }
+
+    /// Keeps warnings for [`Queue::take_warnings`], instead of logging them.
+    pub fn collects_warnings(self, collects_warnings: bool) -> QueueOptions {
+        QueueOptions { collects_warnings, ..self }
+    }
+}
+
+/// The number of a queue's jobs in each state.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[non_exhaustive]
+pub struct QueueCounts {
+    /// Those that a consumer could claim now.
+    pub waiting: u64,
+    /// Those that a consumer holds.
+    pub running: u64,
+    /// Those that are not due.
+    pub delayed: u64,
+    /// Those that have reached `max_attempts`.
+    pub failed: u64,
+}
+
+/// What a queue tells its program.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[doc(hidden)]
+pub enum QueueWarning {
+    /// The name of this item is no ID, so it is not delivered.
+    IgnoredKey(String),
+    /// A job has reached `max_attempts`.
+    Failed {
+        /// Its ID.
+        id: String,
+    },
+}
+
+/// A FIFO queue of jobs. [`Queue::claim`] delivers each job at least once, and [`Queue::get`] at most once.
+/// Clones are cheap.
+///
+/// # Errors
+/// As for a [`Store`], whose timeout each request has. `BadRequest` if the name or an option is invalid.
+///
+/// # Cancel safety
+/// Any future may be dropped. If a cancelled call has taken a job, the job returns to its position in the
+/// background, and has used no attempt. [`Store::release_all`] waits for that.
+#[derive(Clone)]
+pub struct Queue {
+    store: Store,
+    shared: Arc<Shared>,
+}
+
+struct Shared {
+    name: String,
+    options: QueueOptions,
+    waits: Arc<QueueWaits>,
+    warnings: Mutex<Vec<QueueWarning>>,
+}
+
+impl Store {
+    /// Returns the queue with this name, without contacting the cluster. It owns all keys that begin with
+    /// `NAME/`.
+    #[must_use]
+    pub fn queue(&self, name: &str, options: QueueOptions) -> Queue {
+        let waits = self.backend.job_waits().of(name);
+        let shared = Shared { name: name.to_owned(), options, waits, warnings: Mutex::default() };
+        Queue { store: self.with_consistency(Consistency::Linearizable), shared: Arc::new(shared) }
+    }
+}
+
+impl Queue {
+    /// Returns the name that all producers and consumers use.
+    #[must_use]
+    pub fn name(&self) -> &str {
+        &self.shared.name
+    }
+
+    /// Returns a clone whose requests have this timeout, up to a day.
+    #[must_use]
+    pub fn with_timeout(&self, timeout: Duration) -> Queue {
+        Queue { store: self.store.with_timeout(timeout), shared: Arc::clone(&self.shared) }
+    }
+
+    /// Removes a waiting or delayed job. Returns false if it is running, has failed or is gone.
+    pub async fn cancel(&self, id: &str) -> Result<bool, Failure> {
+        self.check()?;
+        let id = parse_id(id)?;
+        let keys = self.keys(&id);
+        let is_delayed = equals(keys.of(CLAIMS), Operand::Value(text(DELAYED)));
+        let branches = [Condition::absent(keys.of(CLAIMS)), is_delayed].map(|is_free| {
+            (vec![Condition::present(keys.of(ITEMS)), is_free], keys.delete([CLAIMS, ITEMS, ATTEMPTS, DUE]))
+        });
+        let (result, _) = self.transact(&first_match(branches), None).await?;
+        self.waits().record(0);
+        Ok(result.results.iter().any(|result| matches!(result, OperationResult::Deleted { .. })))
+    }
+
+    /// Counts the jobs in each state.
+    pub async fn counts(&self) -> Result<QueueCounts, Failure> {
+        self.check()?;
+        let path = format!("/api/queues/counts?queue={}", encoded(self.name()));
+        match self.store.backend.read_json(&path, Duration::ZERO, self.store.options).await {
+            Err(failure) if is_unsupported(&failure) => version_9::counts(self).await,
+            response => responses::parse(&response?),
+        }
+    }
+
+    /// Returns the warnings since the last call, also those of its clones and jobs.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn take_warnings(&self) -> Vec<QueueWarning> {
+        std::mem::take(&mut self.shared.warnings.lock())
+    }
+
+    fn options(&self) -> &QueueOptions {
+        &self.shared.options
+    }
+
+    fn waits(&self) -> &QueueWaits {
+        &self.shared.waits
+    }
+
+    fn keys<'a>(&'a self, id: &'a str) -> JobKeys<'a> {
+        JobKeys { queue: self.name(), id }
+    }
+
+    /// Validates the name and the options.
+    fn check(&self) -> Result<(), Failure> {
+        let length = self.name().len();
+        if length > MAX_NAME_LEN {
+            let message = format!("the queue's name has {length} bytes: at most {MAX_NAME_LEN} are accepted");
+            return Err(Failure::new(FailureCode::TooLarge, message));
+        }
+        if self.options().max_attempts == Some(0) {
+            return Err(Failure::bad_request("max_attempts is 0: it must be at least 1, or None"));
+        }
+        millis(self.options().ttl)?;
+        delay_of(self.options().retry_delay).map(drop)
+    }
+
+    fn warn(&self, warning: QueueWarning) {
+        if self.options().collects_warnings {
+            return self.shared.warnings.lock().push(warning);
+        }
+        let name = self.name();
+        match warning {
+            QueueWarning::IgnoredKey(key) => tracing::warn!(
+                target: LOG_TARGET,
+                "the queue {name} does not deliver {key}, whose name is not the ID of a job: put its value, \
+                 and delete the key"
+            ),
+            QueueWarning::Failed { id } => tracing::warn!(
+                target: LOG_TARGET,
+                "job {id} of the queue {name} has reached max_attempts, and is now a failed job: inspect it \
+                 with failed(), and requeue it with retry_failed()"
+            ),
+        }
+    }
+}
+
+/// Accepts an ID, or its number without the padding.
+fn parse_id(id: &str) -> Result<String, Failure> {
+    if is_job_id(id.as_bytes()) {
+        return Ok(id.to_owned());
+    }
+    let number = id.parse().ok().filter(|_| id.bytes().all(|byte| byte.is_ascii_digit()));
+    let invalid = || Failure::bad_request(format!("{id:?} is not the ID of a job: pass what put() has returned"));
+    number.map(job_id).ok_or_else(invalid)
+}
+
+impl fmt::Debug for Queue {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Queue").field("name", &self.name()).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,223 @@
+//! The writes that end a claim. Each is conditional, so it has no effect once the claim is lost.
+
+use std::time::Duration;
+
+use raft_common::api::job_queue::ERRORS;
+use raft_common::backend::OUTCOME_PERIOD;
+use raft_common::failure::{Failure, FailureCode};
+use raft_core::kv::job_keys::{ATTEMPTS, CLAIMS, DUE, FAILED, ITEMS};
+use raft_core::kv::{Condition, Delay, Operand, Operation, Transaction};
+use tokio::time::{Instant, sleep};
+
+use super::transactions::{DueKey, JobKeys, delay_of, equals, first_match, run_all, text};
+use super::write::{Caller, TakenJob};
+use super::{Job, Queue, QueueWarning, RETRY_DELAY};
+use crate::store::Store;
+
+/// The most characters of a failed job's error.
+const MAX_ERROR_CHARS: usize = 1000;
+
+/// One delivery of a job.
+#[derive(Debug)]
+pub(super) struct Delivery {
+    pub(super) queue: Queue,
+    pub(super) job: TakenJob,
+}
+
+/// How a job returns to its queue.
+pub(super) enum Release {
+    /// The attempt has failed. The last one makes it a failed job.
+    Counted { error: Option<String>, delay: Option<Delay> },
+    Uncounted { delay: Option<Delay> },
+}
+
+impl Delivery {
+    pub(super) fn keys(&self) -> JobKeys<'_> {
+        self.queue.keys(&self.job.id)
+    }
+
+    pub(super) fn guard(&self) -> Condition {
+        equals(self.keys().of(CLAIMS), Operand::Revision(self.job.token))
+    }
+
+    fn is_same_item(&self) -> Condition {
+        equals(self.keys().of(ITEMS), Operand::Created(self.job.created))
+    }
+
+    fn guarded(&self, then: Vec<Operation>) -> Transaction {
+        Transaction::new(vec![self.guard()], then, Vec::new())
+    }
+
+    pub(super) fn removal(&self) -> Vec<Operation> {
+        self.keys().delete([CLAIMS, ITEMS, ATTEMPTS])
+    }
+
+    /// Ends the claim, and counts the attempt.
+    fn requeue(&self, delay: Option<Delay>, due: DueKey) -> Transaction {
+        let keys = self.keys();
+        self.guarded(delay.map_or_else(|| keys.delete([CLAIMS]), |delay| keys.hide(delay, due)))
+    }
+
+    pub(super) fn postpone(&self, delay: Option<Delay>, due: DueKey) -> Transaction {
+        let mut txn = self.requeue(delay, due);
+        txn.blocks[0].then.push(self.keys().set_attempts(self.job.attempt - 1));
+        txn
+    }
+
+    pub(super) async fn release(&self, release: &Release) -> Result<(), Failure> {
+        let max_attempts = self.queue.options().max_attempts;
+        let is_last = max_attempts.is_some_and(|max| self.job.attempt >= u64::from(max));
+        let queue = &self.queue;
+        match release {
+            Release::Counted { error, .. } if is_last => {
+                if self.fail(error.as_deref()).await? {
+                    queue.warn(QueueWarning::Failed { id: self.job.id.clone() });
+                }
+                Ok(())
+            }
+            Release::Counted { delay, .. } => write_delays(queue, |due| self.requeue(*delay, due)).await,
+            Release::Uncounted { delay } => write_delays(queue, |due| self.postpone(*delay, due)).await,
+        }
+    }
+
+    /// Makes it a failed job. Returns false if the claim was lost.
+    pub(super) async fn fail(&self, error: Option<&str>) -> Result<bool, Failure> {
+        let keys = self.keys();
+        let mut plain = self.guarded(self.removal());
+        plain.blocks[0].then.push(keys.set(FAILED, self.job.value.clone(), None));
+        if let Some(error) = error {
+            let error: String = error.chars().take(MAX_ERROR_CHARS).collect();
+            let mut txn = plain.clone();
+            txn.blocks[0].then.push(keys.set(ERRORS, text(&error), None));
+            match self.queue.transact(&txn, None).await {
+                // A full store has no space for the error.
+                Err(failure) if failure.code == FailureCode::TooLarge => {}
+                written => return Ok(written?.0.succeeded),
+            }
+        }
+        Ok(self.queue.transact(&plain, None).await?.0.succeeded)
+    }
+
+    /// Puts the job behind all others of a priority, with a new ID.
+    async fn move_to_end(&self, priority: u8) -> Result<(), Failure> {
+        let id = self.queue.reserve_id(priority).await?;
+        let new = self.queue.keys(&id);
+        let mut then = self.removal();
+        then.extend([new.set(ITEMS, self.job.value.clone(), None), new.set_attempts(self.job.attempt)]);
+        let txn = Transaction::new(vec![self.guard(), self.is_same_item()], then, Vec::new());
+        self.queue.transact(&txn, None).await.map(drop)
+    }
+}
+
+/// Runs a transaction that may delay jobs, also in a full store.
+async fn write_delays(queue: &Queue, txn: impl Fn(DueKey) -> Transaction) -> Result<(), Failure> {
+    match queue.transact(&txn(DueKey::Written), None).await {
+        Err(failure) if failure.code == FailureCode::TooLarge => {
+            queue.transact(&txn(DueKey::Omitted), None).await.map(drop)
+        }
+        written => written.map(drop),
+    }
+}
+
+/// Repeats a write while the cluster is unavailable, if `may_repeat`. The caller gets the first failure.
+pub(super) async fn repeat_in_outage<F: Future<Output = Result<(), Failure>>>(
+    caller: &Caller<()>,
+    may_repeat: impl Fn(&Failure) -> bool,
+    write: impl Fn() -> F,
+) -> Result<(), Failure> {
+    let deadline = Instant::now() + OUTCOME_PERIOD;
+    loop {
+        match write().await {
+            Err(failure) if failure.is_retryable() && may_repeat(&failure) && Instant::now() < deadline => {
+                caller.report(Err(failure));
+            }
+            written => return written,
+        }
+        sleep(RETRY_DELAY).await;
+    }
+}
+
+/// How [`Store::settle_jobs`] ends a claim.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Settlement {
+    /// Removes the job, even if its claim was lost: it need not be delivered again.
+    Remove,
+    /// Lets it be redelivered, and counts the attempt.
+    Requeue,
+    /// As [`Job::postpone`].
+    Postpone(Duration),
+    /// As `Requeue`, but behind all other jobs of a priority, unless the store is full.
+    MoveToEnd {
+        /// That of the new ID.
+        priority: u8,
+    },
+    /// Makes it a failed job.
+    Fail {
+        /// The reason.
+        error: String,
+        /// For how long the job is hidden instead if the store is full.
+        hide_if_full: Duration,
+    },
+}
+
+impl Settlement {
+    fn delay(&self) -> Result<Option<Delay>, Failure> {
+        match self {
+            Settlement::Postpone(delay) | Settlement::Fail { hide_if_full: delay, .. } => delay_of(*delay),
+            Settlement::Remove | Settlement::Requeue | Settlement::MoveToEnd { .. } => Ok(None),
+        }
+    }
+
+    /// A move takes a request of its own, because it contains the job's value.
+    async fn move_job(&self, delivery: &Delivery) -> Result<(), Failure> {
+        let moved = match self {
+            Settlement::MoveToEnd { priority } => delivery.move_to_end(*priority).await,
+            Settlement::Fail { error, .. } => delivery.fail(Some(error)).await.map(drop),
+            Settlement::Remove | Settlement::Requeue | Settlement::Postpone(_) => Ok(()),
+        };
+        moved.or_else(|failure| if failure.code == FailureCode::TooLarge { Ok(()) } else { Err(failure) })
+    }
+
+    /// After a move, this has an effect only if a full store has refused the move.
+    fn transaction(&self, delivery: &Delivery, delay: Option<Delay>, due: DueKey) -> Transaction {
+        match self {
+            Settlement::Remove => {
+                let removal = delivery.keys().delete([CLAIMS, ITEMS, ATTEMPTS, DUE]);
+                first_match([delivery.is_same_item(), delivery.guard()].map(|it| (vec![it], removal.clone())))
+            }
+            Settlement::Postpone(_) => delivery.postpone(delay, due),
+            Settlement::Requeue | Settlement::MoveToEnd { .. } | Settlement::Fail { .. } => {
+                delivery.requeue(delay, due)
+            }
+        }
+    }
+}
+
+/// For the bindings.
+#[doc(hidden)]
+impl Store {
+    /// Ends the claims of jobs of any queues with one write. After an error, it can be called again.
+    pub async fn settle_jobs(&self, jobs: &[(&Job, Settlement)]) -> Result<(), Failure> {
+        let mut delays = Vec::new();
+        for (job, settlement) in jobs {
+            job.check_process()?;
+            delays.push(settlement.delay()?);
+        }
+        let Some((first, _)) = jobs.first() else { return Ok(()) };
+        for (job, settlement) in jobs {
+            settlement.move_job(&job.delivery).await?;
+        }
+        let all = |due| {
+            let each = std::iter::zip(jobs, &delays);
+            run_all(each.map(|((job, settlement), delay)| settlement.transaction(&job.delivery, *delay, due)))
+        };
+        write_delays(&Queue { store: self.clone(), ..first.delivery.queue.clone() }, all).await?;
+        jobs.iter().for_each(|(job, _)| job.forget());
+        Ok(())
+    }
+
+    /// Waits until the jobs of cancelled calls, and those that were dropped, have returned to their queues.
+    pub async fn jobs_returned(&self) {
+        self.backend.job_waits().writes_ended().await;
+    }
+}
