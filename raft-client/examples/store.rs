@@ -2,6 +2,7 @@
 use std::time::Duration;
 
 use raft_client::lock::LockOptions;
+use raft_client::queue::QueueOptions;
 use raft_client::store::{
     Compare, Json, KeyValueExt, Op, OperationResult, SetOptions, Store, Txn, ValueExt, prefix,
 };
@@ -58,6 +59,15 @@ pub(crate) async fn tour(store: &Store) -> Result<(), Failure> {
     };
     store.set_with("report", report, SetOptions::default().when(lock.fence())).await?;
     lock.release().await?;
+
+    let queue = store.queue("mail", QueueOptions::default().max_attempts(Some(3)));
+    queue.put("ann@example.com").await?;
+    while let Some(job) = queue.claim(Duration::from_secs(1)).await? {
+        match send_mail(job.value().decode()?).await {
+            Ok(()) => _ = job.ack([Op::increment("mails_sent", 1)]).await?,
+            Err(error) => job.release(Some(&error), Some(Duration::from_secs(60))).await?,
+        }
+    }
     Ok(())
 }
 
@@ -115,6 +125,11 @@ async fn follow_leader(store: &Store) -> Result<(), Failure> {
             Err(failure) => eprintln!("{failure}"),
         }
     }
+    Ok(())
+}
+
+async fn send_mail(address: String) -> Result<(), String> {
+    println!("sending a mail to {address}");
     Ok(())
 }
 

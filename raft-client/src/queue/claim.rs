@@ -52,7 +52,11 @@ impl Queue {
     }
 
     /// Sends a claim, and ends the caller's turn.
-    pub(super) async fn take(&self, write: &QueueWrite, on_timeout: OnTimeout<'_>) -> Result<Outcome, Failure> {
+    pub(super) async fn take(
+        &self,
+        write: &QueueWrite,
+        on_timeout: OnTimeout<'_>,
+    ) -> Result<Outcome, Failure> {
         let outcome = self.write(&empty(), write, Some(on_timeout)).await;
         self.waits().record_claim(outcome.as_ref().ok().and_then(|outcome| outcome.waiting).unwrap_or(0));
         outcome
@@ -92,7 +96,9 @@ impl Queue {
             let pause = match take().await {
                 Ok(Some(taken)) => return Ok(Some(taken)),
                 Ok(None) => continue,
-                Err(failure) if failure.maybe_happened() || Instant::now() >= deadline => return Err(failure),
+                Err(failure) if failure.maybe_happened() || Instant::now() >= deadline => {
+                    return Err(failure);
+                }
                 Err(failure) if failure.code == FailureCode::TooLarge => FULL_STORE_DELAY,
                 Err(failure) if failure.is_retryable() => RETRY_DELAY,
                 Err(failure) => return Err(failure),

@@ -9,9 +9,9 @@ use raft_common::failure::{Failure, FailureCode};
 use raft_core::kv::job_keys::{FAILED, is_job_id};
 use raft_core::kv::{Condition, Transaction};
 
-use super::Queue;
 use super::transactions::run_all;
 use super::write::TransactionResponse;
+use super::{Queue, parse_id};
 use crate::client::backend::responses;
 use crate::store::{KeyValue, KeyValueExt as _, Range, Request, prefix};
 
@@ -73,10 +73,10 @@ impl Queue {
     async fn delete_errors(&self, mut ids: Vec<String>) -> Result<(), Failure> {
         ids.retain(|id| is_job_id(id.as_bytes()));
         for batch in ids.chunks(FAILED_JOBS_PER_WRITE) {
-            let deletes = batch.iter().map(|id| self.keys(id)).map(|keys| {
+            let txn = run_all(batch.iter().map(|id| {
+                let keys = self.keys(id);
                 Transaction::new(vec![Condition::absent(keys.of(FAILED))], keys.delete([ERRORS]), Vec::new())
-            });
-            let txn = run_all(deletes);
+            }));
             self.transact(&txn, None).await?;
         }
         Ok(())
@@ -126,12 +126,18 @@ impl Queue {
 impl Queue {
     /// Retries or discards the failed jobs with these IDs, and counts them. One that is given with a revision
     /// must still have it.
-    pub async fn resolve_failed(&self, jobs: Vec<(String, Option<u64>)>, retry: bool) -> Result<u64, Failure> {
+    pub async fn resolve_failed(
+        &self,
+        jobs: Vec<(String, Option<u64>)>,
+        retry: bool,
+    ) -> Result<u64, Failure> {
         self.check()?;
         let mut entries = Vec::new();
         for (id, revision) in jobs {
+            let id = parse_id(&id).unwrap_or(id);
             if id.is_empty() || !is_failed_job(id.as_bytes()) {
-                let message = format!("{id:?} is not the ID of a failed job: pass one that failed() has returned");
+                let message =
+                    format!("{id:?} is not the ID of a failed job: pass one that failed() has returned");
                 return Err(Failure::bad_request(message));
             }
             let entry = self.store.entry(self.keys(&id).of(FAILED)).await?;

@@ -21,7 +21,7 @@ use super::settle::{Delivery, Release, repeat_in_outage};
 use super::transactions::{DueKey, delay_of, operation_json};
 use super::wait::deadline_after;
 use super::write::{Detached, Outcome, QueueWrite, TakenJob};
-use super::{Queue, QueueWarning, RETRY_DELAY};
+use super::{Queue, RETRY_DELAY};
 use crate::lock::Lease;
 use crate::store::{Compare, Op, Txn, Value};
 
@@ -124,9 +124,8 @@ impl Job {
             return Failure::new(FailureCode::Interrupted, format!("{self} was acknowledged or released"));
         }
         let ttl = self.registration.state.ttl();
-        let message = format!(
-            "{self} may run elsewhere now: its claim was not renewed within its TTL of {ttl:?}, or was deleted"
-        );
+        let message =
+            format!("{self} may run elsewhere now: its claim was not renewed within {ttl:?}, or was deleted");
         Failure::new(FailureCode::LeaseNotFound, message)
     }
 
@@ -221,12 +220,6 @@ impl Job {
         }
     }
 
-    /// As [`Queue::take_warnings`] of the queue that has claimed it.
-    #[must_use]
-    pub fn take_warnings(&self) -> Vec<QueueWarning> {
-        if self.process.is_here() { self.delivery.queue.take_warnings() } else { Vec::new() }
-    }
-
     /// Returns the operation for `POST /api/txn` that returns the job without counting the attempt.
     #[must_use]
     pub fn undo_json(&self) -> String {
@@ -235,7 +228,11 @@ impl Job {
 
     /// As [`Job::ack`], with the operations of a transaction's first branch. The same write claims up to
     /// `claim_next` further jobs, from cluster version 10 on.
-    pub async fn ack_with(&self, mut then: Transaction, claim_next: u32) -> Result<(bool, Vec<Job>), Failure> {
+    pub async fn ack_with(
+        &self,
+        mut then: Transaction,
+        claim_next: u32,
+    ) -> Result<(bool, Vec<Job>), Failure> {
         self.check_process()?;
         if self.has_ended() {
             let message = format!("{self} was already acknowledged or released: call ack() only once");
@@ -290,7 +287,9 @@ async fn acknowledge(
     let send = async {
         loop {
             match queue.write(txn, write, Some(&on_timeout)).await {
-                Err(failure) if failure.is_retryable() && !failure.maybe_happened() && Instant::now() < deadline => {
+                Err(failure)
+                    if failure.is_retryable() && !failure.maybe_happened() && Instant::now() < deadline =>
+                {
                     sleep(RETRY_DELAY).await;
                 }
                 outcome => return outcome,

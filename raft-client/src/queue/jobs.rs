@@ -79,7 +79,9 @@ impl Jobs {
                 None => tokio::select! {
                     biased;
                     () = added => {}
-                    jobs = queue.take_within(Duration::MAX, claim) => prefetched.add(jobs?.unwrap_or_default()),
+                    jobs = queue.take_within(Duration::MAX, claim) => {
+                        prefetched.add(jobs?.unwrap_or_default());
+                    }
                 },
             }
         }

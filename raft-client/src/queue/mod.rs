@@ -37,8 +37,7 @@ use raft_common::api::job_queue::DELAYED;
 use raft_common::failure::{Failure, FailureCode};
 use raft_common::job_waits::QueueWaits;
 use raft_core::kv::job_keys::{ATTEMPTS, CLAIMS, DUE, ITEMS, MAX_NAME_LEN, is_job_id, job_id};
-use raft_core::kv::{Condition, OperationResult, Operand};
-use raft_fork::sync::Mutex;
+use raft_core::kv::{Condition, Operand, OperationResult};
 use serde::Deserialize;
 
 use crate::client::backend::responses;
@@ -57,7 +56,7 @@ const LOG_TARGET: &str = "raft_node::queue";
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// How the consumers of a [`Queue`] treat its jobs. The cluster does not store these options.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 #[must_use]
 pub struct QueueOptions {
     ttl: Duration,
@@ -65,7 +64,16 @@ pub struct QueueOptions {
     retry_delay: Duration,
     renews_through_outages: bool,
     item_ttl: Option<Duration>,
-    collects_warnings: bool,
+    on_warning: Option<WarningHandler>,
+}
+
+#[derive(Clone)]
+struct WarningHandler(Arc<dyn Fn(QueueWarning) + Send + Sync>);
+
+impl fmt::Debug for WarningHandler {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("WarningHandler").finish_non_exhaustive()
+    }
 }
 
 impl Default for QueueOptions {
@@ -76,7 +84,7 @@ impl Default for QueueOptions {
             retry_delay: Duration::ZERO,
             renews_through_outages: false,
             item_ttl: None,
-            collects_warnings: false,
+            on_warning: None,
         }
     }
 }
@@ -113,9 +121,10 @@ impl QueueOptions {
         QueueOptions { item_ttl, ..self }
     }
 
-    /// Keeps warnings for [`Queue::take_warnings`], instead of logging them.
-    pub fn collects_warnings(self, collects_warnings: bool) -> QueueOptions {
-        QueueOptions { collects_warnings, ..self }
+    /// Passes warnings to a function instead of logging them. It may be called on the background thread, and
+    /// must not block.
+    pub fn on_warning(self, handler: Arc<dyn Fn(QueueWarning) + Send + Sync>) -> QueueOptions {
+        QueueOptions { on_warning: Some(WarningHandler(handler)), ..self }
     }
 }
 
@@ -165,7 +174,6 @@ struct Shared {
     name: String,
     options: QueueOptions,
     waits: Arc<QueueWaits>,
-    warnings: Mutex<Vec<QueueWarning>>,
 }
 
 impl Store {
@@ -174,7 +182,7 @@ impl Store {
     #[must_use]
     pub fn queue(&self, name: &str, options: QueueOptions) -> Queue {
         let waits = self.backend.job_waits().of(name);
-        let shared = Shared { name: name.to_owned(), options, waits, warnings: Mutex::default() };
+        let shared = Shared { name: name.to_owned(), options, waits };
         Queue { store: self.with_consistency(Consistency::Linearizable), shared: Arc::new(shared) }
     }
 }
@@ -216,13 +224,6 @@ impl Queue {
         }
     }
 
-    /// Returns the warnings since the last call, also those of its clones and jobs.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn take_warnings(&self) -> Vec<QueueWarning> {
-        std::mem::take(&mut self.shared.warnings.lock())
-    }
-
     fn options(&self) -> &QueueOptions {
         &self.shared.options
     }
@@ -250,8 +251,8 @@ impl Queue {
     }
 
     fn warn(&self, warning: QueueWarning) {
-        if self.options().collects_warnings {
-            return self.shared.warnings.lock().push(warning);
+        if let Some(WarningHandler(handler)) = &self.options().on_warning {
+            return handler(warning);
         }
         let name = self.name();
         match warning {
@@ -275,7 +276,8 @@ fn parse_id(id: &str) -> Result<String, Failure> {
         return Ok(id.to_owned());
     }
     let number = id.parse().ok().filter(|_| id.bytes().all(|byte| byte.is_ascii_digit()));
-    let invalid = || Failure::bad_request(format!("{id:?} is not the ID of a job: pass what put() has returned"));
+    let invalid =
+        || Failure::bad_request(format!("{id:?} is not the ID of a job: pass what put() has returned"));
     number.map(job_id).ok_or_else(invalid)
 }
 

@@ -104,7 +104,11 @@ impl Queue {
     }
 
     /// Reserves a job's ID and position. If the operation of the result never runs, the ID stays unused.
-    pub async fn prepare_put(&self, value: impl IntoValue, options: PutOptions) -> Result<PreparedPut, Failure> {
+    pub async fn prepare_put(
+        &self,
+        value: impl IntoValue,
+        options: PutOptions,
+    ) -> Result<PreparedPut, Failure> {
         let job = options.job(value)?;
         let id = self.reserve_id(job.priority).await?;
         let keys = self.keys(&id);
@@ -123,18 +127,25 @@ impl Queue {
         id.ok_or_else(|| Failure::new(FailureCode::OutcomeUnknown, "the response lacks the ID of the job"))
     }
 
-    async fn put_jobs(&self, txn: &Transaction, branch: Branch, jobs: Vec<NewJob>) -> Result<Vec<String>, Failure> {
+    async fn put_jobs(
+        &self,
+        txn: &Transaction,
+        branch: Branch,
+        jobs: Vec<NewJob>,
+    ) -> Result<Vec<String>, Failure> {
         let count = jobs.len();
         if count == 0 {
             return self.check().map(|()| Vec::new());
         }
-        let outcome = self.write(txn, &QueueWrite::Put(jobs, branch), None).await.map_err(|mut failure| {
-            let is_full = failure.reason == Some(FailureReason::StoreFull);
-            if count > 1 && failure.code == FailureCode::TooLarge && !is_full {
-                failure.message = format!("cannot put {count} jobs at once, so split the list: {failure}");
-            }
-            failure
-        })?;
+        let outcome =
+            self.write(txn, &QueueWrite::Put(jobs, branch), None).await.map_err(|mut failure| {
+                let is_full = failure.reason == Some(FailureReason::StoreFull);
+                if count > 1 && failure.code == FailureCode::TooLarge && !is_full {
+                    failure.message =
+                        format!("cannot put {count} jobs at once, so split the list: {failure}");
+                }
+                failure
+            })?;
         if let Some(waiting) = outcome.waiting {
             self.waits().record_put(waiting);
         }

@@ -59,7 +59,8 @@ impl RemovedJob {
         }
         let keys = self.queue.keys(self.id());
         let ttl_ms = self.queue.options().item_ttl.map(millis).transpose()?;
-        let then = vec![keys.set(ITEMS, self.value().clone(), ttl_ms), keys.set_attempts(self.job.attempt - 1)];
+        let then =
+            vec![keys.set(ITEMS, self.value().clone(), ttl_ms), keys.set_attempts(self.job.attempt - 1)];
         let txn = Transaction::new(vec![Condition::absent(keys.of(ITEMS))], then, Vec::new());
         let write = self.queue.detach(|queue, caller| async move {
             let on_timeout = |failure| caller.report(Err(failure));

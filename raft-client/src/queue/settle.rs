@@ -27,8 +27,13 @@ pub(super) struct Delivery {
 /// How a job returns to its queue.
 pub(super) enum Release {
     /// The attempt has failed. The last one makes it a failed job.
-    Counted { error: Option<String>, delay: Option<Delay> },
-    Uncounted { delay: Option<Delay> },
+    Counted {
+        error: Option<String>,
+        delay: Option<Delay>,
+    },
+    Uncounted {
+        delay: Option<Delay>,
+    },
 }
 
 impl Delivery {

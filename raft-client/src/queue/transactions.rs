@@ -86,7 +86,9 @@ pub(super) fn empty() -> Transaction {
 }
 
 /// Runs the operations of the first branch whose conditions hold. A node allows 16 branches.
-pub(super) fn first_match(branches: impl IntoIterator<Item = (Vec<Condition>, Vec<Operation>)>) -> Transaction {
+pub(super) fn first_match(
+    branches: impl IntoIterator<Item = (Vec<Condition>, Vec<Operation>)>,
+) -> Transaction {
     let mut blocks: Vec<Block> = Vec::new();
     for (conditions, then) in branches {
         let position = blocks.len() as u32;

@@ -66,7 +66,8 @@ async fn put(queue: &Queue, txn: &Transaction, jobs: &[NewJob], branch: Branch) 
     loop {
         let last = queue.store.increment(&counter, (skipped + count) as i64).await?;
         let invalid = || Failure::bad_request(format!("{counter} is {last}: it must not be negative"));
-        let first = u64::try_from(last).ok().and_then(|last| last.checked_sub(count)).ok_or_else(invalid)? + 1;
+        let first =
+            u64::try_from(last).ok().and_then(|last| last.checked_sub(count)).ok_or_else(invalid)? + 1;
         let id_of = |(number, job): (u64, &NewJob)| job_id(u64::from(job.priority) * PRIORITY_UNIT + number);
         let ids: Vec<String> = (first..).zip(jobs).map(id_of).collect();
 
@@ -188,7 +189,8 @@ async fn claim(queue: &Queue, request: Claim, on_timeout: Option<OnTimeout<'_>>)
     if ids.is_empty() {
         return Ok(Outcome { waiting: Some(0), ..Outcome::default() });
     }
-    let (result, revision) = match queue.transact(&claim_transaction(queue, &ids, request), on_timeout).await {
+    let (result, revision) = match queue.transact(&claim_transaction(queue, &ids, request), on_timeout).await
+    {
         // The quota charges a claim for the candidate that needs the most space. If the first job was claimed
         // before, its key for the attempts exists, and it may still fit.
         Err(failure) if failure.code == FailureCode::TooLarge => {
@@ -245,7 +247,12 @@ fn claim_branch(keys: JobKeys<'_>, request: Claim) -> (Vec<Condition>, Vec<Opera
             operations.extend([
                 keys.set(CLAIMS, text("claimed"), Some(ttl_ms)),
                 Operation::Increment { key: keys.of(ATTEMPTS), by: 1 },
-                Operation::Get(Listing { keys: item, descending: false, limit: 1, show: ListingContent::Values }),
+                Operation::Get(Listing {
+                    keys: item,
+                    descending: false,
+                    limit: 1,
+                    show: ListingContent::Values,
+                }),
             ]);
         }
         None => {
@@ -287,7 +294,9 @@ fn taken_jobs(results: Vec<OperationResult>, ids: &[String], token: u64) -> Vec<
             },
         };
         // Only a batch can exceed the response's limit. It has one branch for each ID.
-        let id = item.as_ref().map_or_else(|| ids[branches - 1].clone(), |item| String::from_utf8_lossy(id_of(item)).into());
+        let id = item
+            .as_ref()
+            .map_or_else(|| ids[branches - 1].clone(), |item| String::from_utf8_lossy(id_of(item)).into());
         let created = item.as_ref().map_or(0, |item| item.created.0);
         let value = item.and_then(|item| item.value);
         let has_value = value.is_some();

@@ -52,8 +52,8 @@ pub(super) fn time_until(deadline: Instant) -> Duration {
 
 impl Queue {
     /// Waits until [`Queue::try_claim`] is likely to get a job, and returns the number of waiting jobs. That
-    /// is 0 at the timeout. `Duration::MAX` waits for ever. Waiting writes nothing, and each job ends the wait
-    /// of about one consumer.
+    /// is 0 at the timeout. `Duration::MAX` waits for ever. Waiting writes nothing, and each job ends the
+    /// wait of about one consumer.
     ///
     /// # Errors
     /// It continues through an outage, and fails only if the cluster is unavailable at the timeout.
@@ -70,7 +70,9 @@ impl Queue {
         let first = self.check_keys_once(deadline).await;
         match first {
             Some(counted) if timeout.is_zero() => return counted,
-            Some(Err(failure)) if !failure.is_retryable() || Instant::now() >= deadline => return Err(failure),
+            Some(Err(failure)) if !failure.is_retryable() || Instant::now() >= deadline => {
+                return Err(failure);
+            }
             _ => {}
         }
         if let Some(waiting) = self.waits().take_turn(consumer) {

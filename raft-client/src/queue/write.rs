@@ -206,8 +206,13 @@ fn push_number(body: &mut Vec<u8>, name: &str, number: Option<u64>) {
 
 fn decode(body: &Bytes) -> Result<Outcome, Failure> {
     let Response { revision, txn, ids, jobs, failed, waiting } = responses::parse(body)?;
-    let taken = jobs.into_iter().map(|JobResponse { id, value, attempt, created, lease }| {
-        TakenJob { id, value: value::decode(body, value.get()), attempt, token: revision, created, lease }
+    let taken = jobs.into_iter().map(|JobResponse { id, value, attempt, created, lease }| TakenJob {
+        id,
+        value: value::decode(body, value.get()),
+        attempt,
+        token: revision,
+        created,
+        lease,
     });
     Ok(Outcome { succeeded: txn.succeeded, ids, taken: taken.collect(), failed, waiting: Some(waiting) })
 }

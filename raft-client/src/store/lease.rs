@@ -60,8 +60,8 @@ impl Store {
         }
     }
 
-    /// Releases all locks, jobs and automatically renewed leases of this client or node, including those that were
-    /// just dropped. Holders lose their locks, and waiters get `Interrupted`. Call it before a client's
+    /// Releases all locks, jobs and automatically renewed leases of this client or node, including those that
+    /// were just dropped. Holders lose their locks, and waiters get `Interrupted`. Call it before a client's
     /// program exits. Stopping a node does the same.
     ///
     /// # Errors
@@ -79,7 +79,9 @@ impl Store {
         let began = Instant::now();
         let _ = timeout(limit / 2, self.backend.job_waits().writes_ended()).await;
         leases
-            .run(limit - began.elapsed().min(limit / 2), |lease, timeout| async move { self.with_timeout(timeout).revoke_lease(lease).await })
+            .run(limit - began.elapsed().min(limit / 2), |lease, timeout| async move {
+                self.with_timeout(timeout).revoke_lease(lease).await
+            })
             .await
     }
 

@@ -121,7 +121,10 @@ impl Op {
     pub fn get(range: impl Into<Range>) -> Op {
         let Range(request) = range.into();
         if request.revision.is_some() {
-            return Op(Err(Failure::bad_request("a transaction cannot read at a revision: read a range")), None);
+            return Op(
+                Err(Failure::bad_request("a transaction cannot read at a revision: read a range")),
+                None,
+            );
         }
         Operation::Get(request.remainder()).into()
     }

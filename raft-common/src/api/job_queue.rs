@@ -2,6 +2,7 @@
 //! A job's key is the queue's name, one of the folders below, and the job's ID.
 
 use bytes::Bytes;
+pub use raft_core::kv::job_keys::{ATTEMPTS, CLAIMS, DUE, FAILED, ID_DIGITS, ITEMS, LAST};
 use raft_core::kv::{
     Attach, Block, Comparison, Condition, Keys, Operand, Operation, Set, Transaction, Value,
 };
@@ -11,24 +12,11 @@ use super::requests::{InvalidRequest, transaction_body};
 /// The endpoint for extended transactions.
 pub const WRITE_PATH: &str = "/api/queues/write";
 
-/// Has the value of a job until it is acknowledged or has failed.
-pub const ITEMS: &str = "/items/";
-/// Hides a job from consumers while it is running or delayed. The key has a TTL, so redelivery needs no
-/// process that cleans up, and keeps the job's position.
-pub const CLAIMS: &str = "/claims/";
-/// Counts a job's deliveries.
-pub const ATTEMPTS: &str = "/attempts/";
-/// Has the value of a failed job.
-pub const FAILED: &str = "/failed/";
 /// Has the exception of a failed job, if both keys have the same revision. Stored queues can have stale ones:
 /// clients before 0.7.0 left the key unchanged when a job failed again.
 pub const ERRORS: &str = "/errors/";
-/// After the queue's name, the key that is incremented for each job.
-pub const LAST: &str = "/last";
 /// The value of a claim that no consumer holds.
 pub const DELAYED: &str = "delayed";
-/// An ID is the job's number, padded with zeros to this length, so that IDs sort like numbers.
-pub const ID_DIGITS: usize = 20;
 /// How the IDs that producers assign begin. If all keys in [`FAILED`] do, their count is that of the jobs.
 pub const ID_START: &str = "0000";
 /// The most failed jobs that one write retries or discards.
@@ -41,7 +29,7 @@ pub const FAILED_BYTES_PER_WRITE: usize = 1_000_000;
 /// its keys there.
 #[must_use]
 pub fn is_failed_job(id: &[u8]) -> bool {
-    let folders = [ITEMS, CLAIMS, ATTEMPTS, FAILED, ERRORS, "/waiters/", "/producers/"];
+    let folders = [ITEMS, CLAIMS, ATTEMPTS, FAILED, ERRORS, DUE, "/waiters/", "/producers/"];
     let is_named = |segment: &[u8], part: &str| segment == part.trim_matches('/').as_bytes();
     let mut segments = id.rsplit(|byte| *byte == b'/');
     let name = segments.next().unwrap_or_default();
@@ -61,7 +49,7 @@ pub fn is_delay(claim: &Value) -> bool {
 #[must_use]
 pub fn split_key(key: &str) -> Option<(&str, &'static str, &str)> {
     let (start, id) = key.split_at_checked(key.len().checked_sub(ID_DIGITS)?)?;
-    let mut folders = [ITEMS, CLAIMS, ATTEMPTS, FAILED, ERRORS].into_iter();
+    let mut folders = [ITEMS, CLAIMS, ATTEMPTS, FAILED, ERRORS, DUE].into_iter();
     let parts = folders.find_map(|folder| Some((start.strip_suffix(folder)?, folder, id)));
     parts.filter(|_| id.bytes().all(|byte| byte.is_ascii_digit()))
 }

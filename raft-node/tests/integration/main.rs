@@ -10,5 +10,6 @@ mod features;
 mod http;
 mod json;
 mod lock;
+mod queue;
 mod startup;
 mod store;
