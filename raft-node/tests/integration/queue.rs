@@ -16,7 +16,7 @@ use raft_node::store::{Op, Store, ValueExt as _};
 use raft_node::{Config, FailureCode, Node, NodeBuilder};
 use tokio::task::JoinSet;
 
-use crate::common::{TIMEOUT, client_config, solo, until};
+use crate::common::{Empty, TIMEOUT, client_config, solo, until};
 use proxy::Proxy;
 
 /// The latest cluster version, and the last one that needs the fallback.
@@ -108,6 +108,63 @@ async fn an_acknowledgement_whose_response_is_lost_succeeds_once() {
         proxy.lose_responses_to_writes(false);
         assert_eq!(ack.await.unwrap(), Ok(true));
         assert_eq!(node.store().get_json("done").await, Ok(Some(1)));
+        node.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cancelled_claims_and_a_crash_of_the_leader_use_no_attempt() {
+    const JOBS: u64 = 60;
+    let cluster = raft_node::testing::start(3, Empty::default).await.unwrap();
+    let leader = cluster.leader().await.unwrap();
+    let endpoints = cluster.iter().map(|it| it.node().listens_on().to_string()).collect();
+    let client = Client::new(client_config(endpoints)).unwrap().store();
+    let embedded = cluster[(leader + 1) % 3].store();
+    let mut consumers = JoinSet::new();
+    for store in [&client, &embedded, &client, &embedded] {
+        let queue = store.queue("q", options());
+        consumers.spawn(async move {
+            for patience in (0..12).cycle().map(|doublings| Duration::from_micros(250 << doublings)) {
+                let Ok(claimed) = tokio::time::timeout(patience, queue.claim(Duration::MAX)).await else {
+                    continue;
+                };
+                let job = claimed.unwrap().unwrap();
+                assert_eq!(job.attempt(), 1);
+                assert_eq!(job.ack([Op::increment("done", 1)]).await, Ok(true));
+            }
+        });
+    }
+    let queue = client.queue("q", options());
+    for number in 0..JOBS {
+        queue.put(number).await.unwrap();
+        if number == JOBS / 2 {
+            cluster.crash(leader).await;
+        }
+    }
+    tokio::select! {
+        () = until(async || client.get_json("done").await == Ok(Some(JOBS))) => {}
+        ended = consumers.join_next() => panic!("a consumer has ended: {ended:?}"),
+    }
+    await_counts(&queue, 0, 0).await;
+}
+
+#[tokio::test]
+async fn consumers_work_in_a_full_store() {
+    for version in VERSIONS {
+        let node = start_with(version, |config| config.limits.keys = 8).await;
+        let store = connect(node.listens_on());
+        let queue = store.queue("q", options().max_attempts(Some(1)));
+        let full = loop {
+            let Err(failure) = queue.put(1).await else { continue };
+            break failure;
+        };
+        assert_eq!(full.code, FailureCode::TooLarge);
+        let jobs = queue.try_claim(3).await.unwrap();
+        assert_eq!(jobs[0].postpone(TIMEOUT).await, Ok(()));
+        assert_eq!(jobs[1].release(Some("no space for this"), None).await, Ok(()));
+        assert_eq!(jobs[2].ack([]).await, Ok(true));
+        let counts = queue.counts().await.unwrap();
+        assert_eq!((counts.running, counts.delayed, counts.failed), (0, 1, 1));
         node.stop().await;
     }
 }
