@@ -26,7 +26,7 @@ from raft_harness import TIMEOUT, Cluster, eventually
 from raft_harness.c_toolchain import prefix
 from raft_harness.cli import client_command
 from raft_harness.doc_runner import EXAMPLES
-from raft_harness.lock_traffic import wait_until_only_polled
+from raft_harness.lock_traffic import wait_until_only_polled, writes
 from raft_harness.process import PYTHON_TESTS, clean_environment
 from raft_harness.proxy import ThrottlingProxy
 from raft_harness.skip_report import require_built
@@ -241,6 +241,17 @@ def test_an_overwritten_waiter_queues_again_and_deletes_its_former_key(contend, 
         client.set(queued.key, "new")
         eventually(lambda: client.get(queued.key) is None, "its former key is deleted")
     assert contender.wait_until_held() > queued.created
+
+
+@every_client
+@pytest.mark.full
+def test_a_free_lock_takes_one_write_to_acquire_and_one_to_release(contend, make_cluster):
+    cluster = make_cluster(1).start()
+    before = writes(cluster[0])
+    contender = contend(cluster)
+    contender.wait_until_held()
+    contender.shut_down()
+    assert writes(cluster[0]) - before == 3  # One opens the session.
 
 
 @every_client

@@ -262,19 +262,19 @@ def test_a_multiprocessing_child_releases_its_locks_but_not_early(node: RaftNode
 
 
 @pytest.mark.full
-def test_an_uncontended_lock_and_release_make_three_requests(
+def test_an_uncontended_lock_and_release_make_two_requests(
     node: RaftNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     handle = node._backend.handle()
     monkeypatch.setattr(handle, "native", native := Mock(wraps=handle.native))
     with Lock(node, "l"):
         pass
-    assert [name for name, *_ in native.method_calls] == ["grant", "request", "revoke"]
+    assert [name for name, *_ in native.method_calls] == ["register_lease", "join_queue", "revoke"]
 
 
 @pytest.mark.full
-def test_a_waiter_whose_response_was_lost_keeps_its_position(node: RaftNode) -> None:
+def test_a_barriers_party_whose_response_was_lost_keeps_its_position(node: RaftNode) -> None:
     with node.lease(60) as lease:
-        request = requests.join_queue("l/", None, lease.id)
-        token, is_alone = node._send(request)
-        assert (is_alone, node._send(request)) == (True, (token, False))
+        request = requests.arrive_at_barrier("b/", lease.id)
+        created = node._send(request)
+        assert [node._send(request)] == [item.created for item in node.items(prefix="b/")] == [created]

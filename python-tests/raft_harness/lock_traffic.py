@@ -1,4 +1,4 @@
-"""Counts the requests that the waiters of a lock have sent to a node."""
+"""Counts the requests that the contenders for a lock have sent to a node."""
 
 from raft_harness.cluster import Node
 from raft_harness.waiting import eventually
@@ -9,13 +9,18 @@ def _requests(node: Node, route: str) -> float:
     return sum(count for name, count in metrics if "http_requests_total" in name and route in name)
 
 
+def writes(node: Node) -> float:
+    """How many writes have ended, with any result."""
+    return sum(count for name, count in node.metrics().items() if name.startswith("raft_proposals_total"))
+
+
 def listings(node: Node) -> float:
     """How often a whole queue was listed."""
     return _requests(node, "/api/keys")
 
 
 def _polls(node: Node) -> float:
-    """How often single keys were read. Python uses transactions, which it also needs to join a queue."""
+    """How often single keys were read. Python uses transactions."""
     return _requests(node, "/api/raw") + _requests(node, "/api/txn")
 
 

@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use raft_common::failure::{Failure, FailureCode};
+use raft_common::leases::Registration;
 use raft_common::leases::keep_alive::{CallOnDrop, LeaseState};
-use raft_common::leases::{REVOKE_TIMEOUT, Registration};
 use raft_common::session::random_number;
 use raft_common::system::background::ActiveRuntime;
 use raft_fork::sync::Mutex;
@@ -132,10 +132,23 @@ impl Lease {
     /// Creates the lease in the cluster, and starts to renew it.
     #[doc(hidden)]
     pub async fn grant(&self, timeout: Duration) -> Result<(), Failure> {
+        let store = self.store().with_timeout(timeout);
+        let id = self.id();
+        let ttl = self.state().ttl();
+        self.grant_by(async move { store.grant_lease_with_id(id, ttl).await.map(drop) }).await
+    }
+
+    /// Runs a write that creates the lease, and starts to renew it. The write continues if the caller is
+    /// cancelled. Only one such write is allowed: a second one could create a revoked lease again.
+    pub(super) async fn grant_by<T: Send + 'static>(
+        &self,
+        write: impl Future<Output = Result<T, Failure>> + Send + 'static,
+    ) -> Result<T, Failure> {
         let (report, granted) = oneshot::channel();
-        self.shared.runtime.spawn(Arc::clone(&self.shared).grant_and_renew(timeout, report));
-        granted.await.map_err(|_| Failure::new(FailureCode::Failed, "the task of a lease has failed"))??;
-        self.check_open()
+        self.shared.runtime.spawn(Arc::clone(&self.shared).grant_and_renew(write, report));
+        let granted =
+            granted.await.map_err(|_| Failure::new(FailureCode::Failed, "the task of a lease has failed"))?;
+        self.check_open().and(granted)
     }
 
     /// Returns the local state of the lease, which keeps no connection open.
@@ -263,31 +276,19 @@ impl Lease {
 }
 
 impl Shared {
-    async fn grant_and_renew(
+    async fn grant_and_renew<T>(
         self: Arc<Self>,
-        timeout: Duration,
-        report: oneshot::Sender<Result<(), Failure>>,
+        write: impl Future<Output = Result<T, Failure>>,
+        report: oneshot::Sender<Result<T, Failure>>,
     ) {
-        let id = self.registration.id();
-        let state = &self.registration.state;
-        let granted = self.store.with_timeout(timeout).grant_lease_with_id(id, state.ttl()).await.map(drop);
-        if granted.as_ref().is_err_and(|failure| !failure.maybe_happened()) {
-            self.registration.set_revoked();
-        }
+        let granted = self.registration.grant(write).await;
         let is_granted = granted.is_ok();
-        // Before the report: after it, the caller's thread may use the lease and begin its release. A second
-        // revocation would make that release report a loss.
-        let has_ended_during_grant = state.is_over();
         // The caller may have been cancelled.
         let _ = report.send(granted);
         if !is_granted {
             return;
         }
-        if has_ended_during_grant {
-            // The revocation may have overtaken the grant. If this one fails too, the lease expires.
-            let _ = self.store.with_timeout(REVOKE_TIMEOUT).revoke_lease(id).await;
-            return;
-        }
+        let state = &self.registration.state;
         // More often than other leases, so that a holder has time to stop its work before the expiry.
         state.keep(&LeaseRequests(&self.store), state.ttl() / 4).await;
         if state.lose() {
@@ -347,7 +348,9 @@ impl Shared {
     }
 
     async fn request_revocation(&self, timeout: Duration) -> Result<Option<u64>, Failure> {
-        self.registration.revoke(self.store.with_timeout(timeout).revoke_lease(self.registration.id())).await
+        let id = self.registration.id();
+        let request = |timeout| async move { self.store.with_timeout(timeout).revoke_lease(id).await };
+        self.registration.revoke(timeout, request).await
     }
 
     fn is_stopped(&self) -> bool {

@@ -18,6 +18,7 @@
 //! Contenders get a lock in the order of their arrival. An election is a lock whose holder publishes a value.
 //! Locks and elections of the same name exclude each other in Rust, C, Python, the CLI and etcd's clients.
 
+mod joining;
 mod lease;
 mod observer;
 mod queue;
@@ -30,7 +31,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde_json::json;
 
-use crate::store::{Compare, IntoValue, KeyValue, Revision, Store, Value, validated};
+use crate::store::{Compare, Comparison, IntoValue, KeyValue, Revision, SetOptions, Store, Value, validated};
+#[doc(hidden)]
+pub use joining::Joined;
 pub use lease::Lease;
 pub use observer::ElectionObserver;
 pub(crate) use observer::next_leader;
@@ -196,7 +199,9 @@ impl Lock {
         if !self.is_held() {
             return Err(self.lease.loss());
         }
-        match queue::put(&self.lease, &self.key, value, Revision(self.token), timeout).await {
+        let is_own_key = Compare::created(&self.key, Comparison::Equal, Revision(self.token));
+        let options = SetOptions::default().lease(self.lease.id()).when(is_own_key);
+        match self.lease.store().with_timeout(timeout).set_with(&self.key, value, options).await {
             Err(Failure { code: FailureCode::ConditionFailed | FailureCode::LeaseNotFound, .. }) => {
                 self.lease.state().lose();
                 Err(self.lease.loss())

@@ -10,12 +10,10 @@ use raft_core::kv::Contention;
 use tokio::sync::{SemaphorePermit, oneshot};
 use tokio::time::{Instant, sleep, timeout};
 
+use super::joining::Joined;
 use super::lease::LOG_TARGET;
 use super::{Lease, Lock, LockOptions};
-use crate::store::{
-    Compare, Comparison, Consistency, KeyValue, KeyValueExt as _, LeaseId, Range, Revision, SetOptions,
-    Store, Value, prefix,
-};
+use crate::store::{Consistency, KeyValue, KeyValueExt as _, LeaseId, Range, Revision, Store, Value, prefix};
 
 /// The time that a request gets even if the caller's timeout is over.
 const MIN_REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
@@ -68,20 +66,6 @@ async fn contend(
     acquired
 }
 
-/// Sets a contender's key if it was created at the revision `created`, which is 0 for a new key. Returns the
-/// revision of the write.
-pub(super) async fn put(
-    lease: &Lease,
-    key: &str,
-    value: Value,
-    created: Revision,
-    timeout: Duration,
-) -> Result<Revision, Failure> {
-    let options =
-        SetOptions::default().lease(lease.id()).when(Compare::created(key, Comparison::Equal, created));
-    Ok(lease.store().with_timeout(timeout).set_with(key, value, options).await?.revision)
-}
-
 struct Contender<'a> {
     store: &'a Store,
     name: &'a str,
@@ -95,15 +79,15 @@ impl Contender<'_> {
     async fn acquire(&self, slot: &mut Option<Lease>) -> Result<Lock, Failure> {
         let mut is_retry = false;
         loop {
-            let (key, created) = self.enqueue(slot).await?;
+            let Joined { key, created, is_alone } = self.enqueue(slot).await?;
             let lease = slot.as_ref().expect("it was just set");
-            lease.registration().set_lock_key(&key, created);
             if !lease.is_held() && is_retry {
-                // With a TTL shorter than two writes take, every attempt would end like the last one.
+                // With a TTL shorter than joining the queue takes, every attempt would end like the last one.
                 return Err(self.expired());
             }
             is_retry = true;
-            if lease.unless_closed(self.wait(lease, &key, created)).await? {
+            let is_acquired = is_alone && lease.state().rely_if_renewable();
+            if is_acquired || lease.unless_closed(self.wait(lease, &key, created)).await? {
                 return Ok(Lock::new(slot.take().expect("it was just set"), key, created));
             }
             // If the key was overwritten, it has lost its lease, and would stay in the store. Unlike dropping
@@ -113,19 +97,15 @@ impl Contender<'_> {
         }
     }
 
-    /// Joins the queue with a new lease. Returns the key, and the revision that created it.
-    async fn enqueue(&self, slot: &mut Option<Lease>) -> Result<(String, Revision), Failure> {
+    /// Joins the queue with a new lease.
+    async fn enqueue(&self, slot: &mut Option<Lease>) -> Result<Joined, Failure> {
         let mut is_reported = false;
         loop {
             // This drops the lease of the last attempt, and so deletes its key.
             let lease = &*slot.insert(Lease::register(self.store, self.options.ttl, Some(self.name))?);
-            let key = format!("{}/{}", self.name, lease.id().0);
-            let attempt = async {
-                lease.grant(self.request_timeout()).await?;
-                put(lease, &key, self.value.clone(), Revision::ZERO, self.request_timeout()).await
-            };
-            let failure = match lease.unless_closed(attempt).await {
-                Ok(created) => return Ok((key, created)),
+            let failure = match lease.join_queue(self.name, self.value.clone(), self.request_timeout()).await
+            {
+                Ok(joined) => return Ok(joined),
                 Err(failure) if failure.code == FailureCode::LeaseNotFound => return Err(self.expired()),
                 Err(failure) => failure,
             };

@@ -95,7 +95,6 @@ impl Store {
     }
 
     /// Grants a lease and runs a transaction, with one write. Returns `None` as [`Store::write_extended`].
-    #[allow(dead_code, reason = "for locks")]
     pub(crate) async fn transact_with_grant(
         &self,
         lease: LeaseId,

@@ -9,8 +9,8 @@ use futures_util::{StreamExt as _, stream};
 use raft_core::kv::LeaseId;
 use raft_core::types::LogIndex;
 use raft_fork::sync::Mutex;
-use tokio::sync::Semaphore;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::sync::{RwLock, Semaphore};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::batch::RenewalBatcher;
 use super::keep_alive::LeaseState;
@@ -19,6 +19,8 @@ use crate::failure::{Failure, FailureCode};
 /// How long a shutdown waits for the cluster to revoke its leases.
 pub const REVOKE_TIMEOUT: Duration = Duration::from_secs(2);
 const RETRY_DELAY: Duration = Duration::from_millis(50);
+/// A request needs a timeout above zero.
+const MIN_TIMEOUT: Duration = Duration::from_millis(1);
 const MAX_CONCURRENT_REVOCATIONS: usize = 256;
 const MAX_CONCURRENT_WAITER_READS: usize = 32;
 
@@ -54,6 +56,8 @@ pub struct Registration {
     /// The number of attempts to revoke it.
     attempts: AtomicU64,
     is_revoked: AtomicBool,
+    /// A background task has write access while it grants the lease.
+    granting: RwLock<()>,
     /// The key of the lock that it holds, and the revision that created it.
     lock_key: OnceLock<(String, LogIndex)>,
 }
@@ -95,22 +99,55 @@ impl Registration {
         self.attempts.load(Ordering::SeqCst) > 1
     }
 
-    /// Runs `request` unless the lease is already revoked. Returns the number of deleted keys, or `None` if
-    /// the lease no longer existed.
-    pub async fn revoke(
-        &self,
-        request: impl Future<Output = Result<u64, Failure>>,
-    ) -> Result<Option<u64>, Failure> {
-        self.attempts.fetch_add(1, Ordering::SeqCst);
-        if self.is_revoked() {
-            return Ok(None);
-        }
-        let keys = match request.await {
-            Err(failure) if failure.code == FailureCode::LeaseNotFound => None,
-            revoked => Some(revoked?),
+    /// Runs the write that creates the lease, unless the lease has already ended. The future must be polled
+    /// to its end, because revocations wait for it.
+    pub async fn grant<T>(&self, write: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+        let _granting = self.granting.write().await;
+        // A lease ends locally before it is revoked. So a revocation that has not seen this grant stops it.
+        let granted = if self.state.is_over() {
+            let message = format!("lease {} was released before it was granted", self.id());
+            Err(Failure::new(FailureCode::LeaseNotFound, message))
+        } else {
+            write.await
         };
-        self.set_revoked();
-        Ok(keys)
+        if granted.as_ref().is_err_and(|failure| !failure.maybe_happened()) {
+            self.set_revoked();
+        }
+        granted
+    }
+
+    /// Revokes a lease that has ended locally, unless that is already done. `request` gets its timeout, which
+    /// is what remains of `limit`. Returns the number of deleted keys, or `None` if there was no such lease.
+    ///
+    /// A request can overtake the grant, whose key would then hold a lock for the whole TTL. So it is sent
+    /// again after the grant.
+    pub async fn revoke<F>(
+        &self,
+        limit: Duration,
+        request: impl Fn(Duration) -> F,
+    ) -> Result<Option<u64>, Failure>
+    where
+        F: Future<Output = Result<u64, Failure>>,
+    {
+        self.attempts.fetch_add(1, Ordering::SeqCst);
+        let began = Instant::now();
+        let remaining = || limit.saturating_sub(began.elapsed()).max(MIN_TIMEOUT);
+        while !self.is_revoked() {
+            let may_overtake_grant = self.granting.try_read().is_err();
+            let keys = match request(remaining()).await {
+                Err(failure) if failure.code == FailureCode::LeaseNotFound => None,
+                revoked => Some(revoked?),
+            };
+            if keys.is_some() || !may_overtake_grant {
+                self.set_revoked();
+                return Ok(keys);
+            }
+            if timeout(remaining(), self.granting.read()).await.is_err() {
+                let message = format!("lease {} was still being granted after {limit:?}: retry", self.id());
+                return Err(Failure::new(FailureCode::OutcomeUnknown, message));
+            }
+        }
+        Ok(None)
     }
 }
 
@@ -125,6 +162,7 @@ impl LeaseRegistry {
             state: lease,
             attempts: 0.into(),
             is_revoked: false.into(),
+            granting: RwLock::new(()),
             lock_key: OnceLock::new(),
         });
         state.leases.insert(lease.id(), Arc::clone(&lease));
@@ -190,7 +228,7 @@ impl Revocations {
         let attempts = stream::iter(0..leases.len()).map(|position| async move {
             let lease = &leases[position];
             while let Some(remaining) = deadline.checked_duration_since(Instant::now()) {
-                match lease.revoke(revoke(lease.id(), remaining)).await {
+                match lease.revoke(remaining, |timeout| revoke(lease.id(), timeout)).await {
                     Err(failure) if failure.code.is_outage() => sleep(RETRY_DELAY).await,
                     revoked => return revoked.map(drop),
                 }
@@ -200,5 +238,94 @@ impl Revocations {
         let results = attempts.buffer_unordered(MAX_CONCURRENT_REVOCATIONS).collect::<Vec<_>>();
         let results = timeout_at(deadline, results).await.map_err(|_| timed_out())?;
         results.into_iter().collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::{pending, ready};
+
+    use super::*;
+
+    const LIMIT: Duration = Duration::from_secs(10);
+    const GRANT_DELAY: Duration = Duration::from_secs(1);
+
+    /// A client with one lease, and whether its cluster has that lease.
+    struct Fixture {
+        registry: LeaseRegistry,
+        lease: Arc<Registration>,
+        exists: AtomicBool,
+    }
+
+    impl Fixture {
+        fn new() -> Fixture {
+            let registry = LeaseRegistry::default();
+            let lease = registry.register(LeaseState::new(1, LIMIT, Duration::ZERO)).unwrap();
+            Fixture { registry, lease, exists: false.into() }
+        }
+
+        /// The cluster applies the write after a delay, and the client then gets `response`.
+        async fn grant(&self, response: Result<(), Failure>) -> Result<(), Failure> {
+            let write = async {
+                sleep(GRANT_DELAY).await;
+                self.exists.store(true, Ordering::SeqCst);
+                response
+            };
+            self.lease.grant(write).await
+        }
+
+        fn revocation(&self) -> impl Future<Output = Result<u64, Failure>> + use<> {
+            let existed = self.exists.swap(false, Ordering::SeqCst);
+            ready(if existed { Ok(1) } else { Err(Failure::new(FailureCode::LeaseNotFound, "no lease")) })
+        }
+
+        async fn release(&self, limit: Duration) -> Result<Option<u64>, Failure> {
+            self.lease.state.end();
+            self.lease.revoke(limit, |_| self.revocation()).await
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_revocation_that_overtakes_the_grant_is_sent_again() {
+        for response in [Ok(()), Err(Failure::new(FailureCode::OutcomeUnknown, "no response"))] {
+            let it = Fixture::new();
+            let (_, revoked) = tokio::join!(biased; it.grant(response), it.release(LIMIT));
+            assert_eq!(revoked, Ok(Some(1)));
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn closing_waits_for_a_grant() {
+        let it = Fixture::new();
+        let close = async { it.registry.close().run(LIMIT, |_, _| it.revocation()).await };
+        assert_eq!(tokio::join!(biased; it.grant(Ok(())), close), (Ok(()), Ok(())));
+        assert!(!it.exists.into_inner());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_revocation_that_cannot_wait_for_the_grant_can_be_retried() {
+        let it = Fixture::new();
+        let (_, revoked) = tokio::join!(biased; it.grant(Ok(())), it.release(GRANT_DELAY / 2));
+        assert!(revoked.unwrap_err().is_retryable());
+        assert_eq!(it.release(LIMIT).await, Ok(Some(1)));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_revocation_that_finds_the_lease_does_not_wait_for_the_response_to_its_grant() {
+        let it = Fixture::new();
+        it.exists.store(true, Ordering::SeqCst);
+        tokio::select! {
+            biased;
+            _ = it.lease.grant::<()>(pending()) => unreachable!(),
+            revoked = it.release(LIMIT) => assert_eq!(revoked, Ok(Some(1))),
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_revoked_lease_is_not_granted() {
+        let it = Fixture::new();
+        assert_eq!(it.release(LIMIT).await, Ok(None));
+        assert_eq!(it.grant(Ok(())).await.unwrap_err().code, FailureCode::LeaseNotFound);
+        assert!(!it.exists.into_inner());
     }
 }

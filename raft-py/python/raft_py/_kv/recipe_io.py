@@ -95,7 +95,7 @@ class RecipeIo(Protocol):
         `poll` can extend the timeout, and the watch then stays open."""
 
     async def call(self, name: str, argument: object, max_timeout: float) -> Any:
-        """Calls the native `grant` or `revoke`, with the timeout of `send`."""
+        """Calls the native `grant`, `join_queue` or `revoke`, with the timeout of `send`."""
 
     async def end(self, lease: ManagedLease, limit: float = math.inf) -> None:
         """Releases a lease even if the caller is interrupted, so that others need not wait for its expiry."""
