@@ -44,6 +44,12 @@ impl BlockingStore {
         BlockingStore { store: ProcessLocal::new(store), waiter }
     }
 
+    /// Returns the async store, for the calls of a binding that do not wait.
+    #[doc(hidden)]
+    pub fn inner(&self) -> Result<&Store, Failure> {
+        if self.waiter.is_owning_process() { Ok(&self.store) } else { Err(Failure::forked()) }
+    }
+
     /// As [`Store::with_timeout`].
     #[must_use]
     pub fn with_timeout(&self, timeout: Duration) -> BlockingStore {

@@ -89,6 +89,13 @@ impl Queue {
         self.count(Read::Count, deadline).await
     }
 
+    /// Returns the result of [`Queue::wait_as`], if that needs no request. It needs no runtime either.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn take_turn(&self, is_busy: bool) -> Option<u64> {
+        self.waits().take_turn(if is_busy { Consumer::Busy } else { Consumer::Idle })
+    }
+
     /// Returns the number of waiting jobs in the last response to this client or node.
     #[doc(hidden)]
     #[must_use]
