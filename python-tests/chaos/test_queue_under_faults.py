@@ -75,7 +75,7 @@ def test_each_job_takes_effect_once(tmp_path: Path, rounds: int, old: int) -> No
     packages = [previous_package() if n < old else None for n in range(4)]
     with solo(request_timeout=30) as node:
         queue = Queue(node, "jobs")
-        # So many hidden jobs make the consumers count ranges.
+        # So many hidden jobs make the consumers of the previous release count ranges.
         for _ in range(100):
             queue.put(None, delay=3600)
         pools = [start_consumers(node, tmp_path / "log", choose.random(), package) for package in packages]

@@ -221,10 +221,10 @@ def test_async_recipes_continue_after_a_restart_of_their_node(tmp_path: Path) ->
         for n in range(3):
             with node:
                 assert await lock.acquire(30)
-                await queue.put(n)
+                job_id = await queue.put(n)
                 assert await queue.get(30) == n
                 async with AsyncCache(node, "queue/last") as cache:
-                    assert cache["queue/last"] == n + 1
+                    assert cache["queue/last"] == int(job_id)
             assert not lock.is_held
 
     asyncio.run(main(solo(data_dir=tmp_path)))

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import itertools
-import pickle
 import random
 import time
 from pathlib import Path
@@ -367,14 +366,14 @@ def test_a_work_queue_also_gets_group_messages_and_those_of_a_layer_without_expi
 
 async def cancel_during_removal(layer: RaftChannelLayer, monkeypatch: pytest.MonkeyPatch) -> None:
     """Cancels a `receive` once it has begun to remove a job."""
-    take = AsyncIo.take
+    take = AsyncIo.take_or_undo
 
     async def cancelling(*arguments: Any) -> Any:
         receiving.cancel()
         return await take(*arguments)
 
     with monkeypatch.context() as patch:
-        patch.setattr(AsyncIo, "take", cancelling)
+        patch.setattr(AsyncIo, "take_or_undo", cancelling)
         receiving = asyncio.create_task(layer.receive("jobs"))
         await asyncio.wait([receiving], timeout=TIMEOUT)
     assert receiving.cancelled()
@@ -390,7 +389,7 @@ def test_the_next_receive_gets_the_job_of_a_cancelled_one(
             await layer.send("jobs", number)
         for number in range(3):
             await cancel_during_removal(layer, monkeypatch)
-            with mock.patch.object(AsyncIo, "take", side_effect=AssertionError):
+            with mock.patch.object(AsyncIo, "take_or_undo", side_effect=AssertionError):
                 assert await receive(layer, "jobs") == [number]
 
     asyncio.run(main())
@@ -435,15 +434,3 @@ def test_a_receiver_whose_clock_is_ahead_loses_no_job(
 
     asyncio.run(main())
     assert asyncio.run(receive(layer, "jobs")) == ["first" if is_put_back else "second"]
-
-
-@pytest.mark.full
-def test_a_job_may_have_any_key(node: RaftNode) -> None:
-    for name in ("a", "b"):
-        node[f"channels/queues/jobs/items/{name}"] = pickle.dumps(name)
-    layer = RaftChannelLayer(node, expiry=3600)
-
-    async def main() -> list[str]:
-        return [await layer.receive("jobs") for _ in range(2)]
-
-    assert asyncio.run(asyncio.wait_for(main(), TIMEOUT)) == ["a", "b"]

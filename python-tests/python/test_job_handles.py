@@ -2,12 +2,14 @@
 
 import asyncio
 import contextlib
+import itertools
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 import pytest
-from raft_harness import TIMEOUT
+from raft_harness import TIMEOUT, eventually
+from raft_harness.proxy import ThrottlingProxy
 from raft_harness.python_binding import solo
 from raft_py import (
     AsyncQueue,
@@ -18,18 +20,21 @@ from raft_py import (
     Queue,
     QueueCounts,
     QueueEmptyError,
+    RaftClient,
     RaftNode,
     TooLargeError,
 )
-from raft_py._recipes import queue_requests
-from raft_py._recipes.queue_requests import job_id
 
 
 @pytest.fixture
 def node() -> Iterator[RaftNode]:
     with solo() as node:
-        node.keys()
+        eventually(lambda: node.status()["readiness"]["complete"], "the cluster version has risen")
         yield node
+
+
+def job_id(number: int) -> str:
+    return f"{number:020}"
 
 
 def with_writes(node: RaftNode, action: Callable[[], Any]) -> tuple[Any, int]:
@@ -83,12 +88,12 @@ def test_a_job_is_either_cancelled_or_delivered(node: RaftNode) -> None:
         assert sorted(cancelled + [it for consumer in consumers for it in consumer.result()]) == ids
 
 
-def test_many_jobs_are_put_in_order_with_two_writes(node: RaftNode) -> None:
+def test_many_jobs_are_put_in_order_with_one_write(node: RaftNode) -> None:
     queue = Queue(node, 'jo"bs/é', ttl=TIMEOUT)
     values = [None, b"\xff", {"a": ["é"]}, 1.5]
     first = queue.put("first")
     ids, writes = with_writes(node, lambda: queue.put_many(iter(values)))
-    assert writes == 2
+    assert writes == 1
     delayed = queue.put_many(["a", "b"], delay=3600)
     last = queue.put("last")
     assert queue.counts() == QueueCounts(6, 0, 2, 0)
@@ -108,6 +113,14 @@ def test_a_refused_put_many_stores_no_job(node: RaftNode, values: Any, error: ty
     with pytest.raises(error):
         Queue(node, "jobs").put_many(values)
     assert node.keys("jobs/items/") == []
+
+
+@pytest.mark.parametrize(
+    "values", [["v" * 100_000] * 40, itertools.repeat("v" * 100_000)], ids=["list", "endless"]
+)
+def test_put_many_says_to_split_an_oversized_list(node: RaftNode, values: Any) -> None:
+    with pytest.raises(TooLargeError, match="split"):
+        Queue(node, "jobs").put_many(values)
 
 
 def test_a_prepared_put_is_part_of_a_transaction(node: RaftNode) -> None:
@@ -138,6 +151,17 @@ def test_a_prepared_put_that_runs_again_does_not_duplicate_a_failed_job(node: Ra
     assert queue.retry_failed() == 1
 
 
+def test_a_failed_job_is_retried_or_discarded_by_its_id(node: RaftNode) -> None:
+    queue = Queue(node, "jobs", ttl=TIMEOUT, max_attempts=1)
+    ids = queue.put_many([1, 2, 3])
+    for _ in ids:
+        queue.claim().release()
+    assert [job.id for job in queue.failed()] == ids
+    assert (queue.retry_failed(ids[0]), queue.discard_failed(ids[1])) == (1, True)
+    assert (queue.retry_failed(ids[0]), queue.discard_failed(ids[1])) == (0, False)
+    assert queue.counts() == QueueCounts(1, 0, 0, 1)
+
+
 def test_failed_jobs_are_retried_and_discarded_in_batches(node: RaftNode) -> None:
     queue = Queue(node, "jobs")
     node.txn([], [Key(f"jobs/failed/{job_id(n)}").set(n) for n in range(501)])
@@ -156,19 +180,31 @@ def test_a_batch_of_failed_jobs_has_at_most_a_mebibyte(node: RaftNode) -> None:
     assert with_writes(node, Queue(node, "jobs").retry_failed) == (5, 3)
 
 
-@pytest.mark.full
-def test_a_full_batch_of_failed_jobs_fits_the_default_limit_of_nginx(node: RaftNode, monkeypatch) -> None:
-    sizes, count_successes = [], queue_requests.count_successes
+class MeasuringProxy(ThrottlingProxy):
+    """Records how many bytes a client sends between two responses."""
 
-    def measure(batch):
-        request = count_successes(batch)
-        sizes.append(len(request.body.encode()))
+    def __init__(self, target: int) -> None:
+        self.sizes = [0]
+        super().__init__(target, float("inf"))
+
+    def _changed(self, request: bytes) -> bytes:
+        self.sizes[-1] += len(request)
         return request
 
-    monkeypatch.setattr(queue_requests, "count_successes", measure)
+    def _closes_before(self, _response: bytes) -> bool:
+        self.sizes.append(0)
+        return False
+
+
+@pytest.mark.full
+def test_a_full_batch_of_failed_jobs_fits_the_default_limit_of_nginx(node: RaftNode) -> None:
     store_failed(node, ["x" * 2500] * 450)
-    assert Queue(node, "jobs").retry_failed() == 450
-    assert max(sizes) <= 1 << 20
+    with (
+        MeasuringProxy(node.port) as proxy,
+        RaftClient([f"127.0.0.1:{proxy.port}"], timeout=TIMEOUT) as client,
+    ):
+        assert Queue(client, "jobs").retry_failed() == 450
+    assert 1 << 19 < max(proxy.sizes) <= 1 << 20
 
 
 @pytest.mark.parametrize("call", [Queue.retry_failed, Queue.discard_all_failed])
@@ -193,15 +229,6 @@ def test_a_nested_queue_is_neither_counted_nor_discarded(node: RaftNode) -> None
         queue.discard_failed(nested.failed()[0])
     assert queue.discard_all_failed() == 2
     assert (queue.counts().failed, nested.counts()) == (0, QueueCounts(1, 0, 0, 1))
-
-
-def test_claims_are_counted_in_pages(node: RaftNode, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(queue_requests, "_CLAIMS_PER_PAGE", 2)
-    queue = Queue(node, "jobs", ttl=TIMEOUT)
-    queue.put_many(range(4), delay=3600)
-    queue.put_many(range(3))
-    with queue.claim():
-        assert queue.counts() == QueueCounts(2, 1, 4, 0)
 
 
 def test_an_async_queue_has_the_same_calls(node: RaftNode) -> None:

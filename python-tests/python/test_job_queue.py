@@ -12,6 +12,7 @@ import pytest
 from raft_harness import TIMEOUT, Cluster, MakeCluster, eventually
 from raft_harness.doc_runner import blocks
 from raft_harness.process import REPOSITORY
+from raft_harness.proxy import ResponseLossProxy
 from raft_harness.python_binding import run, running, solo
 from raft_py import (
     AsyncQueue,
@@ -19,7 +20,6 @@ from raft_py import (
     BadRequestError,
     ConflictError,
     Key,
-    OutcomeUnknownError,
     Queue,
     QueueCounts,
     QueueEmptyError,
@@ -27,13 +27,12 @@ from raft_py import (
     RaftNode,
     RaftTimeoutError,
 )
-from raft_py._kv.requests import Request
 
 
-@pytest.fixture
-def node() -> Iterator[RaftNode]:
-    with solo() as node:
-        node.keys()
+@pytest.fixture(params=[10, pytest.param(9, marks=pytest.mark.full)])
+def node(request: pytest.FixtureRequest) -> Iterator[RaftNode]:
+    with solo(max_cluster_version=request.param) as node:
+        eventually(lambda: node.status()["level"] == request.param, "the cluster version has risen")
         yield node
 
 
@@ -79,6 +78,14 @@ def test_a_job_fails_after_its_last_attempt(
         assert (job.value, job.attempt) == (0, 1)
 
 
+def test_a_failed_job_has_the_value_that_was_put(node: RaftNode) -> None:
+    queue = filled(node, {"amount": 5}, max_attempts=1)
+    with queue.claim() as job:
+        job.value["amount"] = 50_000
+        job.release()
+    assert [item.value for item in queue.failed()] == [{"amount": 5}]
+
+
 def test_the_error_of_a_failed_job_ends_with_it(node: RaftNode) -> None:
     queue = filled(node, "caught", "released", max_attempts=1)
     with queue.claim() as job:
@@ -88,7 +95,7 @@ def test_the_error_of_a_failed_job_ends_with_it(node: RaftNode) -> None:
             job.release()
     queue.claim().release()
     caught, released = queue.failed()
-    assert (caught.error, released.error) == ("OSError: \\udcff" + "x" * 990, None)
+    assert (caught.error, released.error) == ("OSError: \\udcff".ljust(1000, "x"), None)
     node[caught.key] = caught.value  # A client of 0.6.0 has retried it, and moved it here again.
     assert queue.failed()[0].error is None
     node.delete(caught.key)
@@ -113,7 +120,7 @@ def test_one_failed_job_is_retried_or_discarded(node: RaftNode) -> None:
     with pytest.raises(BadRequestError, match="not a failed job of the queue other"):
         Queue(node, "other").discard_failed(second)
     with pytest.raises(TypeError, match="results of failed"):
-        queue.retry_failed(second.key)
+        queue.retry_failed(1)  # type: ignore[arg-type]
     assert asyncio.run(AsyncQueue(node, "jobs").retry_failed(second)) == 1
     assert (queue.get(), node.keys()) == (b"\xff", ["jobs/last"])
 
@@ -122,8 +129,7 @@ def test_one_failed_job_is_retried_or_discarded(node: RaftNode) -> None:
 def test_a_retry_overwrites_no_job_with_the_same_id(node: RaftNode) -> None:
     queue = filled(node, "old", max_attempts=1)
     queue.claim().release()
-    node.delete("jobs/last")
-    queue.put("new")
+    node[f"jobs/items/{queue.failed()[0].id}"] = "new"
     assert (queue.retry_failed(), queue.get(0)) == (0, "new")
     assert (queue.retry_failed(), queue.get(0)) == (1, "old")
 
@@ -238,26 +244,18 @@ def test_a_refused_acknowledgement_releases_the_job(node: RaftNode) -> None:
     assert node.keys("jobs/") == ["jobs/last"]
 
 
+@pytest.mark.parametrize("lost", [b"payment", b"7654321"], ids=["claim", "ack"])
 @pytest.mark.full
-def test_lost_responses_count_nothing_twice(node: RaftNode) -> None:
-    seen = set()
-
-    class LossyClient(RaftClient):
-        def _send(self, request: Request[Any], *options: Any) -> Any:
-            response = super()._send(request, *options)
-            if request.path == "/api/txn" and request.body not in seen:
-                seen.add(request.body)
-                raise OutcomeUnknownError(maybe_happened=True)
-            return response
-
-    with LossyClient([node.address]) as client:
-        filled(node, 0, 1, 2)
-        queue = filled(client, max_attempts=1)
-        for n in range(3):
-            with queue.claim(30) as job:
-                assert (job.value, job.attempt) == (n, 1)
-                assert job.ack([Key("done").increment()])
-    assert node["done"] == 3
+def test_lost_responses_count_nothing_twice(node: RaftNode, lost: bytes) -> None:
+    filled(node, "payment")
+    with (
+        ResponseLossProxy(node.port, lost) as proxy,
+        RaftClient([f"127.0.0.1:{proxy.port}"], timeout=TIMEOUT) as client,
+        filled(client, max_attempts=1).claim(TIMEOUT) as job,
+    ):
+        assert (job.value, job.attempt) == ("payment", 1)
+        assert job.ack([Key("done").increment(7654321)])
+    assert (proxy.has_lost_response, node["done"]) == (True, 7654321)
 
 
 @dataclass
@@ -360,7 +358,7 @@ def test_a_job_is_not_removed_without_its_effects(node: RaftNode) -> None:
         with pytest.raises(ConflictError):
             job.ack([Key("total").increment()])
         assert job.ack([Key("total").set(job.attempt)])
-    assert dict(node.items()) == {"jobs/last": 1, "total": 2}
+    assert (node.keys(), node["total"]) == (["jobs/last", "total"], 2)
 
 
 @pytest.mark.filterwarnings("ignore::ResourceWarning")

@@ -3,16 +3,17 @@
 import asyncio
 import contextlib
 import random
+import re
 import signal
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from itertools import takewhile
 from pathlib import Path
+from queue import SimpleQueue
 from typing import Any
 
 import pytest
-from raft_harness import TIMEOUT, eventually
+from raft_harness import TIMEOUT, Http, eventually
 from raft_harness.python_binding import run, running, solo
 from raft_harness.seeds import seed
 from raft_py import (
@@ -28,26 +29,18 @@ from raft_py import (
     TooLargeError,
 )
 from raft_py._kv import recipe_io, undo_on_close
-from raft_py._kv.requests import Request
-from raft_py._recipes import queue_search, queue_waiting, recipe_algorithms
+from raft_py._recipes import queue_calls
 
 HOUR = 3600
+ROOT_TOKEN = "r" * 32
 
 
 @pytest.fixture(autouse=True)
 def _no_timers(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A poll would hide a missed change, and a short timeout would fail on a busy host."""
-    monkeypatch.setattr(queue_waiting, "_POLL_INTERVAL", HOUR)
-    monkeypatch.setattr(recipe_algorithms, "_POLL_INTERVAL", HOUR)
-    monkeypatch.setattr(queue_search, "_LISTING_INTERVAL", HOUR)
+    """A short timeout would fail on a busy host."""
     monkeypatch.setattr(recipe_io, "_MIN_ATTEMPT_TIMEOUT", 30)
     monkeypatch.setattr(undo_on_close, "_TIMEOUT", 30)
-
-
-@pytest.fixture
-def _contended(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Consumers join the wait queue at once, as if others had taken a job first."""
-    monkeypatch.setattr(queue_waiting.Waiter, "_joins_when_idle", True)
+    monkeypatch.setattr(queue_calls, "REVOKE_TIMEOUT", 30)
 
 
 @pytest.fixture
@@ -57,37 +50,33 @@ def node() -> Iterator[RaftNode]:
         yield node
 
 
-class CountingClient(RaftClient):
-    """Counts its requests, other than watches, and the keys in their responses."""
+def metric(node: RaftNode, name: str, label: str = "") -> float:
+    """Adds up the series whose labels contain a text."""
+    with contextlib.closing(Http("127.0.0.1", node.port)) as http:
+        http.headers = {"Authorization": f"Bearer {ROOT_TOKEN}"}
+        series = re.findall(rf"^{name}(\S*) (\S+)$", http.get("/metrics").body.decode(), re.MULTILINE)
+    return sum(float(value) for labels, value in series if label in labels)
 
-    def __init__(self, node: RaftNode) -> None:
-        super().__init__([node.address], timeout=TIMEOUT)
-        self.responses: list[str] = []
 
-    def _send(self, request: Request[Any], *options: Any) -> Any:
-        def read(response: Any) -> Any:
-            self.responses.append(str(response))
-            return request.read(response)
+def cost(node: RaftNode) -> tuple[float, int]:
+    """Returns the numbers of requests and of log entries so far."""
+    return metric(node, "raft_http_requests_total", "/api/"), node.status()["commit_index"]
 
-        return super()._send(Request(request.method, request.path, request.body, read), *options)
 
-    def cost(self) -> tuple[int, int]:
-        """Returns both numbers since the last call."""
-        responses, self.responses = self.responses, []
-        return len(responses), sum(response.count("'key'") for response in responses)
+def connect(node: RaftNode) -> RaftClient:
+    """Returns a client that has a session, and knows the cluster version."""
+    client = RaftClient([node.address], timeout=TIMEOUT)
+    Queue(client, "jobs").prepare_put(None)
+    return client
 
 
 def wait_for_waiters(node: RaftNode, count: int) -> None:
-    eventually(lambda: len(node.keys("jobs/waiters/")) == count, f"{count} consumers wait")
+    eventually(lambda: metric(node, "raft_watchers") == count, f"{count} clients wait")
 
 
-def put_delayed(node: RaftNode, count: int) -> None:
-    """Does what `put(delay=HOUR)` does, in few requests."""
-    last = node.increment("jobs/last", count)
-    for first in range(last - count + 1, last + 1, 500):
-        ids = [f"{n:020}" for n in range(first, min(first + 500, last + 1))]
-        timers = [Key(f"jobs/claims/{n}").set("delayed", ttl=HOUR) for n in ids]
-        node.txn([], [*timers, *(Key(f"jobs/items/{n}").set(int(n)) for n in ids)])
+def put_delayed(node: RaftNode, count: int) -> list[str]:
+    """Returns the IDs of the new jobs."""
+    return Queue(node, "jobs").put_many([None] * count, delay=HOUR)
 
 
 def take(queue: Queue, timeout: float = 0) -> Any:
@@ -95,20 +84,16 @@ def take(queue: Queue, timeout: float = 0) -> Any:
         return job.value
 
 
-@pytest.mark.full
-def test_a_job_takes_four_requests_and_three_writes(node: RaftNode) -> None:
-    with CountingClient(node) as client:
-        for n in range(11):
-            if n == 1:
-                client.cost()
+@pytest.mark.parametrize("delayed", [0, pytest.param(3000, marks=pytest.mark.full)])
+def test_a_job_takes_three_requests_and_three_writes(node: RaftNode, delayed: int) -> None:
+    put_delayed(node, delayed)
+    with connect(node) as client:
+        requests, writes = cost(node)
+        for n in range(10):
             Queue(client, "jobs", ttl=HOUR).put(n)
             assert take(Queue(client, "jobs", ttl=HOUR)) == n
-        assert client.cost()[0] == 40
-    node["jobs/end"] = None
-    with node.watch("jobs/", since=0) as watch:
-        writes = {change.revision for change in takewhile(lambda it: it.key != "jobs/end", watch)}
-    assert len(writes) == 1 + 3 * 11
-    assert node._calls().request("GET", "/api/leases", "")["leases"] == []
+        assert cost(node) == (requests + 30, writes + 30)
+    assert len(node._calls().request("GET", "/api/leases", "")["leases"]) == delayed
 
 
 @pytest.mark.full
@@ -121,48 +106,45 @@ def test_producers_that_alternate_keep_their_order(node: RaftNode) -> None:
         assert [take(Queue(client, 'j"ö\\')) for _ in values] == values
 
 
-def test_consumers_write_nothing_until_they_compete_for_a_job(node: RaftNode) -> None:
-    with ThreadPoolExecutor() as pool, CountingClient(node) as client:
-        before = node.status()["commit_index"]
+def test_the_idle_consumers_of_a_client_share_a_wait_and_write_nothing(node: RaftNode) -> None:
+    with ThreadPoolExecutor() as pool, connect(node) as client:
+        _, before = cost(node)
         waiting = [pool.submit(take, Queue(client, "jobs"), TIMEOUT) for _ in range(3)]
-        eventually(lambda: len(client.responses) >= 3, "they have found the queue empty")
         with pytest.raises(QueueEmptyError):
             take(Queue(client, "jobs"), 0.5)
-        written = node.status()["commit_index"] - before
-        Queue(node, "jobs").put(0)
-        wait_for_waiters(node, 2)
-        for n in (1, 2):
+        wait_for_waiters(node, 1)
+        _, after = cost(node)
+        for n in range(3):
             Queue(node, "jobs").put(n)
-        assert (sorted(one.result() for one in waiting), written) == ([0, 1, 2], 0)
+        assert (sorted(one.result() for one in waiting), after) == ([0, 1, 2], before)
 
 
-@pytest.mark.usefixtures("_contended")
 @pytest.mark.parametrize("method", ["claim", "get"])
 @pytest.mark.full
 def test_a_job_wakes_few_of_the_idle_consumers(node: RaftNode, method: str) -> None:
-    with ThreadPoolExecutor(20) as pool, CountingClient(node) as client:
-        queue = Queue(client, "jobs")
-        consume = (lambda: take(queue, 100)) if method == "claim" else (lambda: queue.get(100))
-        waiting = []
-        for count in range(1, 21):
-            waiting.append(pool.submit(consume))
-            eventually(lambda count=count: len(node.keys("jobs/waiters/")) == count, "it waits", 60, 0.002)
-        client.cost()
-        for n, consumer in enumerate(waiting):
+    received: SimpleQueue[int] = SimpleQueue()
+
+    def consume(queue: Queue) -> None:
+        received.put(take(queue, 100) if method == "claim" else queue.get(100))
+
+    with ThreadPoolExecutor(20) as pool, contextlib.ExitStack() as stack:
+        for _ in range(20):
+            pool.submit(consume, Queue(stack.enter_context(connect(node)), "jobs", ttl=HOUR))
+        wait_for_waiters(node, 20)
+        _, before = cost(node)
+        for n in range(20):
             Queue(node, "jobs").put(n)
-            assert consumer.result(60) == n
-        assert client.cost()[0] <= 6 * 20
+            assert received.get(timeout=60) == n
+        assert cost(node)[1] - before <= 6 * 20
     assert node.keys() == ["jobs/last"]
 
 
-@pytest.mark.usefixtures("_contended")
 @pytest.mark.full
-def test_a_cancelled_or_timed_out_consumer_leaves_the_wait_queue(node: RaftNode) -> None:
+def test_a_cancelled_or_timed_out_consumer_passes_its_turn_on(node: RaftNode) -> None:
     async def main() -> None:
-        queue, waiting = AsyncQueue(node, "jobs"), []
-        for count in range(1, 4):
-            waiting.append(asyncio.ensure_future(queue.claim(100)))
-            await asyncio.to_thread(wait_for_waiters, node, count)
+        queue = AsyncQueue(node, "jobs")
+        waiting = [asyncio.ensure_future(queue.claim(100)) for _ in range(3)]
+        await asyncio.to_thread(wait_for_waiters, node, 1)
         with pytest.raises(QueueEmptyError):
             await queue.claim(0.3)
         waiting[1].cancel()
@@ -172,55 +154,40 @@ def test_a_cancelled_or_timed_out_consumer_leaves_the_wait_queue(node: RaftNode)
         assert await queue.counts() == QueueCounts(0, 0, 0, 0)
 
     asyncio.run(main())
-    eventually(lambda: node.keys() == ["jobs/last"], "all have left")
+    wait_for_waiters(node, 0)
 
 
-@pytest.mark.parametrize(
-    "fault", ["blocked", *(pytest.param(it, marks=pytest.mark.long) for it in ("killed", "paused"))]
-)
-@pytest.mark.usefixtures("_contended")
+@pytest.mark.parametrize("fault", ["blocked", "killed", "paused"])
 @pytest.mark.full
-def test_hung_waiters_hold_up_no_job(node: RaftNode, fault: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Their keys outlast the test, as those of a blocked event loop do in any case."""
+def test_hung_waiters_hold_up_no_job(node: RaftNode, fault: str) -> None:
     program = f"""
         import asyncio
-        raft_py._recipes.queue_waiting._WAITER_TTL = {HOUR}
-        raft_py._recipes.queue_waiting.Waiter._joins_when_idle = True
         async def main():
             signal.signal(signal.SIGUSR1, lambda *_: (print("blocked"), time.sleep({HOUR})))
-            queue = AsyncQueue(AsyncRaftClient(["{node.address}"]), "jobs")
-            await asyncio.gather(*(queue.claim() for _ in range(6)))
+            queues = [AsyncQueue(AsyncRaftClient(["{node.address}"]), "jobs", {HOUR}) for _ in range(6)]
+            await asyncio.gather(*(queue.claim() for queue in queues))
         asyncio.run(main())
     """
-    monkeypatch.setattr(queue_waiting, "_POLL_INTERVAL", 0.05)
     with running(program) as hung, ThreadPoolExecutor() as pool:
         wait_for_waiters(node, 6)
-        waiting = pool.submit(take, Queue(node, "jobs"), HOUR)
+        waiting = pool.submit(Queue(node, "jobs").claim, TIMEOUT)
         wait_for_waiters(node, 7)
         hung.send_signal({"killed": signal.SIGKILL, "paused": signal.SIGSTOP}.get(fault, signal.SIGUSR1))
         assert fault != "blocked" or hung.stdout.readline()
         Queue(node, "jobs").put("job")
-        try:
-            assert waiting.result(60) == "job"
-            assert node.keys() == ["jobs/last"]
-        finally:
-            node.stop()
+        with waiting.result() as job:
+            assert (job.value, job.attempt) == ("job", 1)
 
 
-@pytest.mark.usefixtures("_contended")
-@pytest.mark.full
-def test_a_waiter_whose_key_was_deleted_joins_again(node: RaftNode) -> None:
-    with ThreadPoolExecutor() as pool:
-        waiting = []
-        # Of those that join at once, several may see no predecessor, and so would not notice the deletion.
-        for count in range(1, 4):
-            waiting.append(pool.submit(take, Queue(node, "jobs"), 100))
-            wait_for_waiters(node, count)
-        node.delete(prefix="jobs/waiters/")
-        eventually(lambda: len(node.keys("jobs/waiters/")) >= 2, "they join again")
-        for n in range(3):
-            Queue(node, "jobs").put(n)
-        assert sorted(one.result(60) for one in waiting) == [0, 1, 2]
+def test_a_client_warns_of_an_item_whose_name_is_no_id(node: RaftNode) -> None:
+    node["jobs/items/order-7"] = "ship"
+    done = run(f"""
+        queue = Queue(RaftClient(["{node.address}"], timeout={TIMEOUT}), "jobs")
+        for _ in range(2):
+            print(list(queue.jobs(timeout=0.2)))
+    """)
+    assert (done.stdout, done.stderr.count("jobs/items/order-7 is never delivered")) == ("[]\n[]\n", 1)
+    assert node["jobs/items/order-7"] == "ship"
 
 
 def test_a_delayed_job_is_delivered_when_it_is_due(node: RaftNode) -> None:
@@ -256,86 +223,55 @@ def test_counts(node: RaftNode) -> None:
         assert queue.counts() == QueueCounts(waiting=5, claimed=3, delayed=2, failed=1)
 
 
+@pytest.mark.parametrize("version", [9, 10])
 @pytest.mark.full
-def test_the_cost_of_a_job_does_not_grow_with_the_delayed_ones(node: RaftNode) -> None:
-    put_delayed(node, 3000)
-    with CountingClient(node) as client:
-        queue = Queue(client, "jobs")
-        for n in range(20):
-            queue.put("later", delay=HOUR)
-            queue.put(n)
-            assert take(queue) == n
-            node.delete(f"jobs/claims/{(due := 1 + n * 997 % 3000):020}")
-            assert take(queue) == due
-        requests, keys = client.cost()
-    assert requests <= 20 * 20
-    assert keys <= 20 * 500
+def test_the_oldest_free_job_is_found_among_delayed_and_deleted_ones(version: int) -> None:
+    choose = random.Random(seed())
+    delayed: set[str] = set()
+    free: set[str] = set()
+    with solo(max_cluster_version=version) as node:
+        queue = Queue(node, "jobs")
+        for _ in range(150):
+            step = choose.random()
+            if step < 0.1:
+                delayed.update(put_delayed(node, choose.choice([1, 40, 150])))
+            elif step < 0.25:
+                free.add(queue.put(None))
+            elif step < 0.5 and delayed:
+                delayed.remove(due := choose.choice(sorted(delayed)))
+                free.add(due)
+                node.delete(f"jobs/claims/{due}")
+            elif free:
+                free.remove(oldest := min(free))
+                node[f"jobs/items/{oldest}"] = oldest
+                assert (take(queue) if step < 0.8 else queue.get(0)) == oldest
+            else:
+                with pytest.raises(QueueEmptyError):
+                    queue.claim(0)
+        assert queue.counts() == QueueCounts(len(free), 0, len(delayed), 0)
 
 
+@pytest.mark.parametrize("version", [9, 10])
+@pytest.mark.parametrize(("count", "deleted"), [(400, 1), (400, 150), (3000, 1)])
 @pytest.mark.full
-def test_a_consumer_starts_without_listing_many_delayed_jobs(node: RaftNode) -> None:
-    put_delayed(node, 3000)
-    with CountingClient(node) as client:
+def test_the_claim_of_a_deleted_item_hides_no_job(version: int, count: int, deleted: int) -> None:
+    with solo(max_cluster_version=version) as node:
+        queue = Queue(node, "jobs")
+        ids = put_delayed(node, count)
+        node.txn([], [Key(f"jobs/items/{it}").delete() for it in ids[200 : 200 + deleted]])
         with pytest.raises(QueueEmptyError):
-            Queue(client, "jobs").claim(0)
-        assert client.cost()[1] <= 500
+            queue.claim(0)
+        node.delete(f"jobs/claims/{ids[199]}")
+        with queue.claim(0) as job:
+            assert job.id == ids[199]
+        assert queue.counts() == QueueCounts(0, 0, count - 1 - deleted, 0)
 
 
-@pytest.mark.full
-def test_the_oldest_free_job_is_found_among_delayed_and_deleted_ones(node: RaftNode) -> None:
-    choose, queue = random.Random(seed()), Queue(node, "jobs")
-    delayed: set[int] = set()
-    free: set[int] = set()
-    last = 0
-    for _ in range(150):
-        step = choose.random()
-        if step < 0.1:
-            put_delayed(node, count := choose.choice([1, 40, 150]))
-            delayed |= set(range(last + 1, (last := last + count) + 1))
-        elif step < 0.25:
-            queue.put(last := last + 1)
-            free.add(last)
-        elif step < 0.5 and delayed:
-            delayed.remove(due := choose.choice(sorted(delayed)))
-            free.add(due)
-            node.delete(f"jobs/claims/{due:020}")
-        elif free:
-            assert (take(queue) if step < 0.8 else queue.get(0)) == min(free)
-            free.remove(min(free))
-        else:
-            with pytest.raises(QueueEmptyError):
-                queue.claim(0)
-    assert queue.counts() == QueueCounts(len(free), 0, len(delayed), 0)
-
-
-@pytest.mark.parametrize(("count", "deleted"), [(400, 1), (400, 2), (400, 150), (3000, 1)])
-@pytest.mark.full
-def test_the_claim_of_a_deleted_item_hides_no_job(node: RaftNode, count: int, deleted: int) -> None:
-    put_delayed(node, count)
-    node.txn([], [Key(f"jobs/items/{n:020}").delete() for n in range(200, 200 + deleted)])
-    node.delete(f"jobs/claims/{199:020}")
-    queue = Queue(node, "jobs")
-    assert take(queue, 60) == 199
-    with pytest.raises(QueueEmptyError):
-        queue.claim(0)
-    assert queue.counts() == QueueCounts(0, 0, count - 1 - deleted, 0)
-
-
-@pytest.mark.full
-def test_a_job_that_an_orphan_hides_later_is_found(node: RaftNode) -> None:
-    put_delayed(node, 400)
-    queue = Queue(node, "jobs")
-    with pytest.raises(QueueEmptyError):
-        queue.claim(0)
-    node.txn([], [Key(f"jobs/items/{200:020}").delete(), Key(f"jobs/claims/{199:020}").delete()])
-    queue_search.hints_for(recipe_io.BlockingIo(node), "jobs").list_at -= 2 * HOUR
-    assert take(queue) == 199
-
-
+@pytest.mark.parametrize("version", [9, 10])
 @pytest.mark.parametrize("limit", [{"max_keys": 30}, {"max_store_mib": 1}])
 @pytest.mark.full
-def test_a_queue_drains_a_store_that_it_has_filled(limit: dict[str, int]) -> None:
-    with solo(request_timeout=30, **limit) as node, ThreadPoolExecutor() as pool:
+def test_a_queue_drains_a_store_that_it_has_filled(limit: dict[str, int], version: int) -> None:
+    with solo(max_cluster_version=version, **limit) as node, ThreadPoolExecutor() as pool:
         queue, count = Queue(node, "jobs", max_attempts=2, retry_delay=0.01), 0
         for size in (50_000, 2_000, 100, 1):
             with contextlib.suppress(TooLargeError):
@@ -362,7 +298,7 @@ def test_a_queue_drains_a_store_that_it_has_filled(limit: dict[str, int]) -> Non
 
 @pytest.mark.full
 def test_a_claim_waits_while_the_reserve_is_used_up(caplog: pytest.LogCaptureFixture) -> None:
-    with solo(request_timeout=30, max_keys=2) as node, ThreadPoolExecutor() as pool:
+    with solo(max_cluster_version=9, max_keys=2) as node, ThreadPoolExecutor() as pool:
         (queue := Queue(node, "jobs")).put("job")
         node.txn([Key("jobs/last").exists], [Key(f"other/{n}").increment() for n in range(1024)])
         with pytest.raises(TooLargeError):
@@ -434,18 +370,17 @@ def test_a_job_may_outlast_its_ttl(node: RaftNode) -> None:
 
 
 @pytest.mark.full
-@pytest.mark.usefixtures("_contended")
 def test_a_token_for_the_prefix_can_wait_claim_and_renew(tmp_path: Path) -> None:
-    (file := tmp_path / "token").write_text(root := "r" * 32)
-    with solo(token_file=file) as node, RaftClient([node.address], timeout=30, token=root) as admin:
+    (file := tmp_path / "token").write_text(ROOT_TOKEN)
+    with solo(token_file=file) as node, RaftClient([node.address], timeout=30, token=ROOT_TOKEN) as admin:
         token = admin.add_token("app", role="write", prefixes=["jobs/"])
         with RaftClient([node.address], timeout=30, token=token) as client, ThreadPoolExecutor() as pool:
             queue = Queue(client, "jobs", ttl=8)
             waiting = pool.submit(queue.claim, 60)
             wait_for_waiters(node, 1)
             queue.put("job", delay=0.01)
-            lease = (job := waiting.result(60))._claim.lease
-            expiry = time.monotonic() + lease.left()
-            eventually(lambda: time.monotonic() + lease.left() > expiry + 0.01, "it is renewed")
+            claim = (job := waiting.result(60))._claim
+            expiry = time.monotonic() + claim.left()
+            eventually(lambda: time.monotonic() + claim.left() > expiry + 0.01, "it is renewed")
             job.release()
             assert queue.counts() == QueueCounts(1, 0, 0, 0)

@@ -21,6 +21,7 @@ mod holder;
 mod interpreter_access;
 mod interpreter_exit;
 mod job_queue;
+mod jobs;
 mod keys;
 mod leases;
 mod logging;
@@ -28,6 +29,7 @@ mod machine;
 mod node;
 mod on_disk;
 mod process;
+mod queue_calls;
 mod settings;
 mod simulation;
 mod state_digest;
@@ -70,9 +72,11 @@ mod _native {
         import_helpers,
         interpreter_access::{after_fork_in_child, after_fork_in_parent, before_fork, end},
         job_queue::QueueLayout,
+        jobs::{Job, RemovedJob, Settlement},
         leases::Lease,
         node::Node,
         process::Process,
+        queue_calls::{NewJob, QueueCall},
         settings::Settings,
         simulation::simulate,
         values::value_to_json,

@@ -95,6 +95,11 @@ class FailedJob(KeyValue[M]):
     """The type and message of the exception that ended its last attempt. None if there was none, as after a
     crash."""
 
+    @property
+    def id(self) -> str:
+        """The ID that `put` has returned."""
+        return self.key.rpartition("/failed/")[2]
+
     def __repr__(self) -> str:
         return f"{super().__repr__()[:-1]}, error={self.error!r})"
 

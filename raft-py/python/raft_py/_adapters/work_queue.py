@@ -1,6 +1,6 @@
 """Moves the jobs of a work queue to a channel of the channel layer.
 
-A program may poll with timeouts that are shorter than a request. So a cancelled `receive` leaves its search,
+A program may poll with timeouts that are shorter than a request. So a cancelled `receive` leaves its wait,
 and a job that it has removed, to the next one. If none follows, the job returns to its place in the queue.
 """
 
@@ -19,11 +19,9 @@ from raft_py._adapters.pubsub import LOG
 from raft_py._errors import RaftError
 from raft_py._kv import requests
 from raft_py._kv.async_store import AsyncStore
-from raft_py._kv.recipe_io import AsyncIo, Deadline
+from raft_py._kv.recipe_io import AsyncIo, RecipeIo
 from raft_py._log import warn_visibly
-from raft_py._recipes import queue_algorithms
-from raft_py._recipes.queue_requests import ITEMS
-from raft_py._types import KeyValue
+from raft_py._recipes.queue_calls import ITEMS, QueueCalls, RemovedItem
 
 # Seconds for which a job is kept for the next `receive`.
 _HOLD_TIME = 2.0
@@ -42,7 +40,7 @@ def job_key(queue: str) -> str:
 class _Job:
     """One that was removed from the queue."""
 
-    def __init__(self, item: KeyValue, expiry: float) -> None:
+    def __init__(self, item: RemovedItem, expiry: float) -> None:
         self.item = item
         self._expiry = expiry
         self.is_settled = asyncio.Event()
@@ -61,8 +59,8 @@ class _Job:
         """The expiry begins again. The remaining time would depend on the sender's clock."""
         return requests.Key(self.item.key).set(self.item.value, ttl=self._expiry)
 
-    def put_back_request(self) -> requests.Request[Any]:
-        return requests.transact((), [self.put_back()], ())
+    async def send_back(self, io: RecipeIo) -> None:
+        await io.send(requests.transact((), [self.put_back()], ()))
 
 
 class WorkQueue:
@@ -71,7 +69,7 @@ class WorkQueue:
     def __init__(self, store: Connection, name: str, expiry: float, messages: asyncio.Queue[Any]) -> None:
         self._io = AsyncIo(cast(AsyncStore, store))
         self._forget_undo: Callable[[object], None] = lambda _: None
-        self._name = name
+        self._queue = QueueCalls(name, item_ttl=expiry)
         self._expiry = expiry
         self._messages = messages
         self._receivers = 0
@@ -139,30 +137,29 @@ class WorkQueue:
         has_warned = False
         while self._receivers:
             try:
-                await queue_algorithms.get(self._io, self._name, None, Deadline(math.inf), self._remove)
-                await self._hold(cast(_Job, self._job))
+                await self._queue.wait(self._io, math.inf)
+                if item := await self._remove():
+                    await self._hold(_Job(item, self._expiry))
             except RaftError as error:  # noqa: PERF203
                 if not has_warned:
                     warn_visibly(LOG, f"the channel layer cannot take a job, and retries: {error}")
                 has_warned = True
                 await asyncio.sleep(_RETRY_DELAY)
 
-    async def _remove(self, deletion: requests.Request[Any], item: KeyValue) -> bool:
+    async def _remove(self) -> RemovedItem | None:
         """Removes a job, but only for a receiver that waits."""
         while not self._receivers:
             await self._has_receiver.wait()
-        job = _Job(item, self._expiry)
         self._is_not_removing.clear()
         try:
-            is_removed = bool(await self._io.take(deletion, job.put_back_request))
+            return await self._queue.try_get(self._io)
         finally:
             self._is_not_removing.set()
-        self._job = job if is_removed else None
-        return is_removed
 
     async def _hold(self, job: _Job) -> None:
         """Offers a job to the receivers. A cancellation, or closing the client, puts it back."""
         on_close = self._io.backend.handle().undo_on_close
+        self._job = job
         self._forget_undo = on_close.discard
         self._messages.put_nowait(job)
         try:
@@ -172,8 +169,8 @@ class WorkQueue:
             if job.is_held:
                 job.give_up()
                 on_close.discard(job)
-                with contextlib.suppress(RaftError):  # Unlike `send`, `take` outlasts a second cancellation.
-                    await self._io.take(job.put_back_request(), lambda: requests.transact((), (), ()))
+                with contextlib.suppress(RaftError):  # Unlike `send`, this outlasts a second cancellation.
+                    await self._io.take_or_undo(job.send_back, lambda _: asyncio.sleep(0))
             raise
         finally:
             on_close.discard(job)

@@ -7,7 +7,7 @@ import contextlib
 import inspect
 import math
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Coroutine
 from contextvars import Context, copy_context
 from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, TypeVar
@@ -20,6 +20,7 @@ from raft_py._kv.common_api import BlockingCalls, Calls
 from raft_py._kv.greenlets import begin_watch, call_yielding
 from raft_py._kv.requests import Request
 from raft_py._kv.watch import AsyncWatch, Change, Watch, open_async_watch, path
+from raft_py._native import QueueCall
 from raft_py._platform import call_in_loop, now
 
 if TYPE_CHECKING:
@@ -29,6 +30,8 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 Undo = Callable[[], Request[Any]]
 """Returns the request that reverts another one."""
+Take = Callable[["RecipeIo"], Coroutine[Any, Any, T]]
+"""Claims or removes something."""
 Poll = Callable[[], Awaitable[float]]
 """Called when a wait for changes times out. Returns for how many more seconds to wait, or 0 to end it."""
 # Seconds that an interrupted call waits for its lease to be revoked.
@@ -90,6 +93,12 @@ class RecipeIo(Protocol):
     async def take(self, request: Request[T], undo: Undo, max_timeout: float = math.inf, /) -> T:
         """Sends a destructive read. If the caller is cancelled meanwhile, sends `undo`."""
 
+    async def take_or_undo(self, take: Take[T], undo: Callable[[T], Awaitable[object]], /) -> T:
+        """Lets `take` finish even if the caller is cancelled. Its result then goes to `undo`."""
+
+    async def wait_for_jobs(self, call: QueueCall, max_timeout: float) -> Any:
+        """Makes a queue's call that only waits. It yields to other greenlets, and ends with its caller."""
+
     async def changes(self, condition: WatchCondition, seconds: float, poll: Poll | None) -> list[Change]:
         """Waits for a revision that meets the condition, and returns its changes, or none on timeout.
         `poll` can extend the timeout, and the watch then stays open."""
@@ -138,6 +147,15 @@ class BlockingIo:
     async def take(self, request: Request[T], _undo: Undo, max_timeout: float = math.inf, /) -> T:
         """Sends a request. If a signal handler raises an exception meanwhile, the outcome is unknown."""
         return await type(self)(self._store).send(request, max_timeout)
+
+    async def take_or_undo(self, take: Take[T], _undo: Callable[[T], Awaitable[object]], /) -> T:
+        """Ignores `is_wanted`. If a signal handler raises an exception, the native call undoes itself."""
+        return await take(self if self._check is None else type(self)(self._store))
+
+    async def wait_for_jobs(self, call: QueueCall, max_timeout: float) -> Any:
+        """Waits for jobs."""
+        limit = min(max_timeout, self.backend.timeout)
+        return call_yielding(self._store._calls(), "wait_for_jobs", call, limit, is_wanted=self._check)
 
     async def pause(self, seconds: float) -> None:
         """Waits."""
@@ -242,6 +260,21 @@ class AsyncIo:
             await asyncio.wait({undoing}, timeout=_MIN_ATTEMPT_TIMEOUT)
             raise
 
+    async def take_or_undo(self, take: Take[T], undo: Callable[[T], Awaitable[object]], /) -> T:
+        """A cancelled caller waits for `undo` for a moment. Then that continues in the background."""
+        taking: asyncio.Task[T] = _UncancellableTask(take(self))
+        try:
+            return await asyncio.shield(taking)
+        except asyncio.CancelledError:
+            undoing = _UncancellableTask(_undo_when_taken(taking, undo))
+            self._finish(undoing)
+            await asyncio.wait({undoing}, timeout=_MIN_ATTEMPT_TIMEOUT)
+            raise
+
+    async def wait_for_jobs(self, call: QueueCall, max_timeout: float) -> Any:
+        """Waits for jobs."""
+        return await self.call("wait_for_jobs", call, max_timeout)
+
     def _finish(self, work: asyncio.Future[None]) -> None:
         _run_in_background(work)
         self.backend.cleanups.add(work)
@@ -286,6 +319,11 @@ class AsyncIo:
     def notify_lost(self, on_lost: Callable[[], object]) -> None:
         """Invokes the callback in the event loop."""
         asyncio.get_running_loop().call_soon(on_lost)
+
+
+async def _undo_when_taken(taking: asyncio.Future[T], undo: Callable[[T], Awaitable[object]]) -> None:
+    with contextlib.suppress(RaftError):
+        await undo(await taking)
 
 
 def in_loop(loop: asyncio.AbstractEventLoop, call: Callable[[], object]) -> Callable[[], object]:
