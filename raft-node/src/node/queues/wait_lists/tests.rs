@@ -3,6 +3,7 @@ use raft_core::kv::{
     Claim, Delay, ExtendedTransaction, Keys, NewJob, Operation, QueueRequest, Request, Transaction, Value,
 };
 use raft_core::state_machine::{Committed, StateMachine as _};
+use raft_core::types::Level;
 
 use super::super::wait_list::CLAIM_TIMEOUT;
 use super::*;
@@ -23,7 +24,8 @@ impl Fixture {
         let lists = WaitLists::default();
         let waiter = || Subscription::new(Keys::all(), false, LogIndex::ZERO, Caller::Member, None);
         let tickets = (0..waiters).map(|_| lists.add(&QUEUE, false, waiter())).collect();
-        let store = Store::new();
+        let mut store = Store::new();
+        store.level_raised(Level::LATEST);
         lists.recount(&QUEUE, &store, Time::ZERO);
         Fixture { store, last: 0, lists, tickets }
     }
