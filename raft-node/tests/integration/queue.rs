@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use raft_node::blocking::{self, Call};
-use raft_node::client::Client;
+use raft_node::client::{Client, ClientConfig};
 use raft_node::machine::Machine;
 use raft_node::queue::{PutOptions, Queue, QueueOptions, QueueWarning};
 use raft_node::store::{Op, Store, ValueExt as _};
@@ -204,8 +204,7 @@ async fn cost_of_a_job(uses_stream: bool) -> (f64, f64) {
 async fn a_job_takes_three_requests_or_two_in_a_stream() {
     for (uses_stream, expected) in [(false, 3.0), (true, 2.0)] {
         let (requests, entries) = cost_of_a_job(uses_stream).await;
-        println!("stream: {uses_stream}, requests: {requests}, entries: {entries}");
-        assert_eq!((requests.round(), entries.round()), (expected, expected));
+        assert_eq!((requests.round(), entries.round()), (expected, expected), "{requests}, {entries}");
     }
 }
 
@@ -229,6 +228,24 @@ async fn idle_consumers_write_nothing_and_each_job_wakes_one() {
         held.push(consumers.join_next().await.unwrap().unwrap());
     }
     assert!(proxy.queue_requests() < 50, "{} requests", proxy.queue_requests());
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn a_wait_at_a_hung_endpoint_moves_to_another_one() {
+    let node = start(10).await;
+    let proxy = Proxy::start(node.listens_on()).await;
+    let config = client_config(vec![proxy.address.to_string(), node.listens_on().to_string()]);
+    // With this timeout, only a health check can end the attempt in time.
+    let config = ClientConfig { timeout: 10 * TIMEOUT, ..config };
+    let queue = Client::new(config).unwrap().store().queue("q", options());
+    let hang = async {
+        until(async || proxy.queue_requests() >= 2).await;
+        proxy.hang();
+        node.store().queue("q", options()).put(1).await.unwrap();
+    };
+    let (claimed, ()) = tokio::join!(tokio::time::timeout(TIMEOUT, queue.claim(Duration::MAX)), hang);
+    assert_eq!(claimed.unwrap().unwrap().unwrap().attempt(), 1);
     node.stop().await;
 }
 

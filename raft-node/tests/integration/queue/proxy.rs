@@ -12,6 +12,7 @@ use tokio::sync::watch;
 struct Route {
     node: SocketAddr,
     loses_responses: bool,
+    hangs: bool,
 }
 
 /// It runs until its runtime ends. A redirection, or the end of a loss, closes the open connections.
@@ -24,7 +25,7 @@ pub(super) struct Proxy {
 impl Proxy {
     pub(super) async fn start(node: SocketAddr) -> Proxy {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let route = watch::Sender::new(Route { node, loses_responses: false });
+        let route = watch::Sender::new(Route { node, loses_responses: false, hangs: false });
         let proxy = Proxy { address: listener.local_addr().unwrap(), route, queue_requests: Arc::default() };
         let route = proxy.route.subscribe();
         let requests = Arc::clone(&proxy.queue_requests);
@@ -38,6 +39,14 @@ impl Proxy {
 
     pub(super) fn lose_responses_to_writes(&self, loses: bool) {
         self.route.send_if_modified(|route| std::mem::replace(&mut route.loses_responses, loses));
+    }
+
+    /// Loses all responses from now on, and leaves the connections open.
+    pub(super) fn hang(&self) {
+        self.route.send_if_modified(|route| {
+            route.hangs = true;
+            false
+        });
     }
 
     pub(super) fn redirect(&self, node: SocketAddr) {
@@ -84,7 +93,7 @@ async fn forward(
             }
             length = node.read(&mut response) => match length? {
                 0 => return Ok(()),
-                _ if is_losing => {}
+                _ if is_losing || route.borrow().hangs => {}
                 length => client.write_all(&response[..length]).await?,
             },
         }
