@@ -32,22 +32,25 @@ const OUTCOME_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) type SessionAttempts = Arc<Mutex<Option<Arc<RetryState>>>>;
 
 impl Client {
-    pub(super) async fn write(
+    pub(super) fn write(
         &self,
         retry: &RetryState,
         method: Method,
         target: String,
         content_type: &'static str,
         body: Bytes,
-    ) -> Result<ApiResponse, ClientError> {
-        self.write_request(retry, ApiRequest::new(method, target, Some(content_type), body), None).await
+    ) -> impl Future<Output = Result<ApiResponse, ClientError>> {
+        self.write_reporting(retry, method, target, content_type, body, None)
     }
 
     /// See `Backend::write_json` for `on_timeout`.
-    pub(super) async fn write_request(
+    pub(super) async fn write_reporting(
         &self,
         retry: &RetryState,
-        request: ApiRequest<'_>,
+        method: Method,
+        target: String,
+        content_type: &'static str,
+        body: Bytes,
         on_timeout: Option<OnTimeout<'_>>,
     ) -> Result<ApiResponse, ClientError> {
         let endpoints = &self.shared.endpoints;
@@ -56,14 +59,11 @@ impl Client {
                 Some(sequence) => sequence,
                 None => Box::pin(self.await_session(retry)).await?,
             };
-            let idempotency = Some(Idempotency::Sequenced(&sequence));
-            let request = ApiRequest { idempotency, ..request.clone() };
-            let outcome = match (endpoints.call(&request, retry).await, on_timeout) {
-                (Err(unknown @ ClientError::Timeout { maybe_happened: true, .. }), Some(report)) => {
-                    report(unknown.into());
-                    Box::pin(self.await_outcome(&request)).await?
-                }
-                (outcome, _) => outcome?,
+            let request = ApiRequest::new(method.clone(), target.clone(), Some(content_type), body.clone());
+            let request = ApiRequest { idempotency: Some(Idempotency::Sequenced(&sequence)), ..request };
+            let outcome = match on_timeout {
+                None => endpoints.call(&request, retry).await?,
+                Some(report) => Box::pin(self.await_outcome(&request, retry, report)).await?,
             };
             match outcome {
                 CallOutcome::Response(response) => {
@@ -81,9 +81,19 @@ impl Client {
         Err(ClientError::problem(409, "conflict", Some(FailureReason::SessionExpired), detail))
     }
 
-    /// Repeats a write that has timed out, until a node tells its outcome.
-    async fn await_outcome(&self, request: &ApiRequest<'_>) -> Result<CallOutcome, ClientError> {
+    /// Sends a write. If its outcome is unknown at the timeout, reports that, and repeats it until a node
+    /// tells the outcome.
+    async fn await_outcome(
+        &self,
+        request: &ApiRequest<'_>,
+        retry: &RetryState,
+        report: OnTimeout<'_>,
+    ) -> Result<CallOutcome, ClientError> {
         let endpoints = &self.shared.endpoints;
+        match endpoints.call(request, retry).await {
+            Err(unknown @ ClientError::Timeout { maybe_happened: true, .. }) => report(unknown.into()),
+            outcome => return outcome,
+        }
         let deadline = Instant::now() + OUTCOME_PERIOD;
         loop {
             let retry = RetryState::new(endpoints, OUTCOME_ATTEMPT_TIMEOUT).after_unknown_outcome();

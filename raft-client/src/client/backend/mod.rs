@@ -209,8 +209,9 @@ impl Backend for HttpBackend {
         Box::pin(async move {
             let client = self.0.with_options(options)?;
             let body = Bytes::copy_from_slice(json.as_bytes());
-            let request = ApiRequest::new(Method::POST, path.to_owned(), Some(JSON), body);
-            let response = client.write_request(&client.retry_state(), request, on_timeout).await;
+            let retry = client.retry_state();
+            let target = path.to_owned();
+            let response = client.write_reporting(&retry, Method::POST, target, JSON, body, on_timeout).await;
             Ok(response.map_err(note_missing_endpoint)?.body)
         })
     }
