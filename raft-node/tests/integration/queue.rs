@@ -12,7 +12,7 @@ use raft_node::blocking::{self, Call};
 use raft_node::client::{Client, ClientConfig};
 use raft_node::machine::Machine;
 use raft_node::queue::{PutOptions, Queue, QueueOptions, QueueWarning};
-use raft_node::store::{Op, Store, ValueExt as _};
+use raft_node::store::{Op, Store, ValueExt as _, prefix};
 use raft_node::{Config, FailureCode, Node, NodeBuilder};
 use tokio::task::JoinSet;
 
@@ -159,10 +159,11 @@ async fn consumers_work_in_a_full_store() {
             break failure;
         };
         assert_eq!(full.code, FailureCode::TooLarge);
-        let jobs = queue.try_claim(3).await.unwrap();
-        assert_eq!(jobs[0].postpone(TIMEOUT).await, Ok(()));
-        assert_eq!(jobs[1].release(Some("no space for this"), None).await, Ok(()));
-        assert_eq!(jobs[2].ack([]).await, Ok(true));
+        let retried = store.queue("q", options()).claim(TIMEOUT).await.unwrap().unwrap();
+        let jobs = queue.try_claim(2).await.unwrap();
+        assert_eq!(retried.release(None, Some(TIMEOUT)).await, Ok(()));
+        assert_eq!(jobs[0].release(Some("no space for this"), None).await, Ok(()));
+        assert_eq!(jobs[1].ack([]).await, Ok(true));
         let counts = queue.counts().await.unwrap();
         assert_eq!((counts.running, counts.delayed, counts.failed), (0, 1, 1));
         node.stop().await;
@@ -257,8 +258,8 @@ async fn stopping_a_node_ends_the_waits_of_its_program() {
         tokio::time::sleep(Duration::from_millis(50)).await;
         node.stop().await;
     };
-    let (claimed, ()) = tokio::join!(queue.claim(TIMEOUT), stop);
-    assert_eq!(claimed.unwrap_err().code, FailureCode::ShuttingDown);
+    let (claimed, ()) = tokio::join!(tokio::time::timeout(TIMEOUT, queue.claim(Duration::MAX)), stop);
+    assert_eq!(claimed.unwrap().unwrap_err().code, FailureCode::ShuttingDown);
 }
 
 #[tokio::test]
@@ -281,7 +282,11 @@ async fn a_client_follows_the_cluster_version_in_both_directions() {
     let held = start(9).await;
     let proxy = Proxy::start(latest.listens_on()).await;
     let queue = connect(proxy.address).queue("q", options());
-    let is_generated = async || queue.put(1).await.unwrap().parse::<u64>().unwrap() >= 1 << 32;
+    // Without a counter and jobs, the fallback begins at 1.
+    let is_generated = async || {
+        latest.store().delete_range(prefix("q/")).await.unwrap();
+        queue.put(1).await.unwrap().parse::<u64>().unwrap() >= 1 << 32
+    };
     assert!(is_generated().await);
     proxy.redirect(held.listens_on());
     // The connections are closed, so that the next write is certainly not sent on one of them.
@@ -289,8 +294,7 @@ async fn a_client_follows_the_cluster_version_in_both_directions() {
     assert!(!is_generated().await);
     proxy.redirect(latest.listens_on());
     queue.counts().await.unwrap();
-    let direct = latest.store();
-    until(async || direct.delete("q/last").await.is_ok() && is_generated().await).await;
+    until(is_generated).await;
     tokio::join!(latest.stop(), held.stop());
 }
 
