@@ -152,7 +152,8 @@ lock = Lock(client, "lock")
 lock.acquire()
 queue = Queue(client, "jobs")
 waits = [locked, queue.get, app.AsyncResult("task").get]
-wait_and_count(waits, lambda: native_calls["Client.watch"] >= len(waits), end_waits)
+are_waiting = lambda: native_calls["Client.watch"] >= 2 and native_calls["Client.wait_for_jobs"]
+wait_and_count(waits, are_waiting, end_waits)
 watch = client.watch(key="key")
 wait_and_count([lambda: watch.next().value], lambda: True, lambda: client.set("key", "own"))
 """
