@@ -422,7 +422,9 @@ def test_a_task_of_a_blocked_loop_does_not_delay_a_thread(node, client, pool):
 def test_the_tasks_of_a_blocked_loop_do_not_keep_others_from_a_free_permit(client):
     semaphore, loop = AsyncSemaphore(client, "q", 3, TTL), asyncio.new_event_loop()
     stalled = [loop.create_task(semaphore.acquire()) for _ in range(30)]
-    loop.run_until_complete(asyncio.sleep(0))
+    # One iteration, in which the tasks begin. Later ones would send the writes that acquire the permits.
+    loop.call_soon(loop.stop)
+    loop.run_forever()
     assert asyncio.run(semaphore.acquire(0))
     for task in stalled:
         task.cancel()
