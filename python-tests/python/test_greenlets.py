@@ -162,6 +162,23 @@ wait_and_count([lambda: watch.next().value], lambda: True, lambda: client.set("k
 
 @pytest.mark.full
 @pytest.mark.parametrize("library", LIBRARIES)
+def test_a_killed_greenlet_takes_no_job(node: RaftNode, library: str) -> None:
+    program = """
+queue = Queue(client, "jobs", ttl=3600)
+waiters = [green.spawn(take) for take in [queue.claim, queue.get, lambda: next(queue.jobs())] * 3]
+green.sleep(0.3)
+for waiter in waiters:
+    waiter.kill()
+queue.put("report")
+green.sleep(0.3)
+with queue.claim(30) as job:
+    print(job.value, job.attempt)
+"""
+    assert output_of(program, library, node) == ["report", "1"]
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("library", LIBRARIES)
 @pytest.mark.parametrize("store", ["client", "solo().start()"])
 def test_a_polled_watch_times_out_advances_and_can_be_closed(
     node: RaftNode, library: str, store: str

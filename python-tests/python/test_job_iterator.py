@@ -118,6 +118,46 @@ def test_closing_the_client_returns_a_batch_uncounted(node: RaftNode) -> None:
 
 
 @pytest.mark.full
+def test_an_acknowledgement_that_a_close_follows_has_succeeded(
+    node: RaftNode, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    end = Claim.end
+
+    def close_first(claim: Claim) -> None:
+        client.close()
+        end(claim)
+
+    client = RaftClient([node.address], timeout=TIMEOUT)
+    jobs = filled(client, range(2)).jobs()
+    job = next(jobs)
+    monkeypatch.setattr(Claim, "end", close_first)
+    assert job.ack([Key("done").increment()])
+    assert node["done"] == 1
+
+
+@pytest.mark.parametrize(
+    "program",
+    [
+        "jobs = Queue(client, 'jobs').jobs(3); next(jobs).ack()",
+        "asyncio.run(first(AsyncQueue(client, 'jobs').jobs(3)))",
+    ],
+)
+@pytest.mark.full
+def test_an_exit_returns_a_batch_uncounted(node: RaftNode, program: str) -> None:
+    queue = filled(node, range(3))
+    done = run(f"""
+        import asyncio
+        raft_py._kv.undo_on_close._TIMEOUT = {TIMEOUT}
+        async def first(jobs):
+            async for job in jobs:
+                return await job.ack()
+        client = RaftClient(["{node.address}"], timeout={TIMEOUT})
+        {program}
+    """)
+    assert (done.stderr, drain(queue)) == ("", [(1, 1), (2, 1)])
+
+
+@pytest.mark.full
 def test_a_forked_child_leaves_the_batch_to_its_parent(node: RaftNode) -> None:
     filled(node, range(3))
     done = run(f"""

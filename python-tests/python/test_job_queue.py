@@ -20,6 +20,7 @@ from raft_py import (
     BadRequestError,
     ConflictError,
     Key,
+    NoLeaderError,
     Queue,
     QueueCounts,
     QueueEmptyError,
@@ -27,6 +28,7 @@ from raft_py import (
     RaftNode,
     RaftTimeoutError,
 )
+from raft_py._recipes.queue_calls import Claim
 
 
 @pytest.fixture(params=[10, pytest.param(9, marks=pytest.mark.full)])
@@ -274,6 +276,17 @@ def test_an_item_that_does_not_match_the_model_is_not_lost(node: RaftNode) -> No
     with queue.claim(model=Mail) as job:
         assert (job.value, queue.get(model=Mail)) == (Mail("ann"), Mail("bob"))
     assert [item.value for item in queue.failed()] == [5]
+
+
+@pytest.mark.full
+def test_a_get_with_a_model_waits_through_an_outage(node: RaftNode, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def refuse_once(*_: Any) -> None:
+        monkeypatch.undo()
+        raise NoLeaderError
+
+    monkeypatch.setattr(Claim, "acknowledge", refuse_once)
+    assert filled(node, Mail("ann")).get(TIMEOUT, model=Mail) == Mail("ann")
+    assert node.keys() == ["jobs/last"]
 
 
 @pytest.mark.parametrize("settings", [{"max_attempts": 0}, {"max_attempts": "3"}, {"retry_delay": -1}])

@@ -15,7 +15,7 @@ from raft_py._kv import requests
 from raft_py._kv.recipe_io import Deadline, RecipeIo
 from raft_py._kv.requests import Operation
 from raft_py._log import RECIPES_LOG, warn_visibly
-from raft_py._recipes.queue_calls import Claim, QueueCalls, unclaim
+from raft_py._recipes.queue_calls import Claim, QueueCalls, RemovedItem, unclaim
 from raft_py._recipes.recipe_algorithms import retry_during_outage
 
 # Seconds between attempts to claim a job while the store's reserve is used up.
@@ -67,32 +67,32 @@ async def claim(io: RecipeIo, queue: QueueCalls, model: type | None, deadline: D
 
 async def get(io: RecipeIo, queue: QueueCalls, model: type | None, deadline: Deadline) -> Any:
     """Removes the first waiting job, and returns its value."""
-    if model is not None:
-        return await _get_validated(io, replace(queue, max_attempts=None), model, deadline)
+    _models.check(model)
     while True:
-        await _wait(io, queue, deadline)
         try:
-            if item := await queue.try_get(io):
+            if item := await _try_get(io, queue, model, deadline):
                 return item.value
-        except OUTAGE_ERRORS as error:
+        except OUTAGE_ERRORS as error:  # noqa: PERF203
             if error.maybe_happened or deadline.left() <= 0:
                 raise  # The item may be gone.
             await io.pause(RETRY_DELAY)
 
 
-async def _get_validated(io: RecipeIo, queue: QueueCalls, model: type, deadline: Deadline) -> Any:
-    """A value that does not match must stay queued, so this claims the job before it removes it."""
-    _models.check(model)
-    while True:
-        (found,) = await _claim_batch(io, queue, 1, deadline)
-        try:
-            value = _models.load(model, found.key, found.value())
-            is_removed, _ = await io.take_or_undo(found.acknowledge, partial(_put_back, io, found))
-        except BaseException:
-            await unclaim(io, [found])
-            raise
-        if is_removed:
-            return value
+async def _try_get(
+    io: RecipeIo, queue: QueueCalls, model: type | None, deadline: Deadline
+) -> RemovedItem | None:
+    if model is None:
+        await _wait(io, queue, deadline)
+        return await queue.try_get(io)
+    # A value that does not match must stay queued, so the job is claimed before it is removed.
+    (found,) = await _claim_batch(io, replace(queue, max_attempts=None), 1, deadline)
+    try:
+        value = _models.load(model, found.key, found.value())
+        is_removed, _ = await io.take_or_undo(found.acknowledge, partial(_put_back, io, found))
+    except BaseException:
+        await unclaim(io, [found])
+        raise
+    return RemovedItem(found.key, value) if is_removed else None
 
 
 async def _put_back(io: RecipeIo, found: Claim, acknowledged: tuple[bool, list[Claim]]) -> None:
