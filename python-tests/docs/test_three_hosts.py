@@ -408,4 +408,4 @@ def test_no_task_is_lost_through_failures(computers: dict[str, Computer]) -> Non
     assert min(float(run[1]) for run in runs) >= 0
     assert (site.count("longer-than-ttl"), site.count("longer-than-outage")) == (1, 1)
     left = site.own.run("raft-server client keys celery/queues/").split()
-    assert [key for key in left if "/waiters/" not in key and "/producers/" not in key] == [f"{QUEUE}/last"]
+    assert [key for key in left if "/producers/" not in key] == [f"{QUEUE}/last"]

@@ -27,6 +27,7 @@ from raft_harness.python_binding import run, solo
 from raft_harness.tiers import full
 from raft_py import BadRequestError, ConfigError, RaftClient, RaftNode, TooLargeError
 from raft_py._adapters.celery import delays, routing
+from raft_py._adapters.connection import Connection
 from raft_py._kv import watch
 
 APPLICATION = """
@@ -174,6 +175,40 @@ def test_the_client_of_a_channel_shows_the_waiting_messages(node: RaftNode) -> N
             (2, 1, []),
         ]:
             assert [json.loads(it)["headers"]["n"] for it in client.lrange("jobs", start, end)] == expected
+
+
+@pytest.mark.parametrize("version", [10, full(9)])
+def test_a_queue_counts_its_tasks_after_a_purge(version: int) -> None:
+    tomorrow = {"eta": (datetime.now(timezone.utc) + timedelta(1)).isoformat()}
+    with solo(max_cluster_version=version) as node, connect(node) as connection:
+        jobs = connection.SimpleQueue("jobs")
+        jobs.put("running")
+        running = jobs.get_nowait()
+        for _ in range(3):
+            jobs.put("delayed", headers=tomorrow)
+        assert jobs.clear() == 4
+        jobs.put("new")
+        assert jobs.qsize() == 1
+        running.ack()
+        folders = {key.split("/")[3] for key in node.keys("celery/queues/jobs/")}
+        assert folders == {"items", "last", "producers"}
+
+
+@pytest.mark.full
+def test_a_purge_keeps_the_delay_of_a_task_that_arrives_meanwhile(
+    node: RaftNode, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def delete_and_put(*arguments: Any) -> int:
+        count = await delete_all(*arguments)
+        jobs.put("delayed", headers={"eta": (datetime.now(timezone.utc) + timedelta(1)).isoformat()})
+        return count
+
+    delete_all = Connection.delete_all
+    monkeypatch.setattr(Connection, "delete_all", delete_and_put)
+    with connect(node) as connection, connection.SimpleQueue("jobs") as jobs:
+        jobs.clear()
+    counts = [len(node.keys(f"celery/queues/jobs/{folder}/")) for folder in ("items", "claims", "due")]
+    assert counts == [2, 2, 2]
 
 
 @pytest.mark.full

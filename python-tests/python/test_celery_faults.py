@@ -6,6 +6,7 @@ import math
 import os
 import signal
 import time
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -17,7 +18,8 @@ from raft_harness.proxy import ThrottlingProxy
 from raft_harness.python_binding import solo
 from raft_harness.tiers import full
 from raft_py import OutcomeUnknownError, Queue, RaftNode, TooLargeError
-from raft_py._kv.recipe_io import BlockingIo
+from raft_py._coroutines import run_blocking
+from raft_py._recipes.queue_calls import QueueCalls
 
 QUEUE, DAY = "celery/queues/celery", 86_400
 SHORT_CLAIMS = "broker_transport_options={'claim_ttl': 3}, worker_prefetch_multiplier=1000"
@@ -141,25 +143,27 @@ def test_malformed_messages_are_set_aside(node: RaftNode, tmp_path: Path) -> Non
 def test_a_retried_publish_stores_one_task(
     node: RaftNode, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, arrives: str
 ) -> None:
-    send, queue, unanswered, received = BlockingIo.send, Queue(node, QUEUE), [], []
+    put_if = QueueCalls.put_if
+    queue = Queue(node, QUEUE)
+    unanswered = []
+    received = []
 
-    async def lose_first_response(io: BlockingIo, request: Any, *limit: float) -> Any:
-        if unanswered or "retried" not in request.body:
-            return await send(io, request, *limit)
-        unanswered.append(request)
+    async def lose_first_response(*arguments: Any, **options: Any) -> Any:
+        write = partial(put_if, *arguments, **options)
+        if unanswered:
+            return await write()
+        unanswered.append(write)
         if arrives == "in time":
-            await send(io, request, *limit)
+            await write()
             received.append(queue.get(TIMEOUT))
         raise OutcomeUnknownError("the response is lost")
 
-    monkeypatch.setattr(BlockingIo, "send", lose_first_response)
+    monkeypatch.setattr(QueueCalls, "put_if", lose_first_response)
     with Site(tmp_path, f"raft://{node.address}") as site:
-        site.send(task="earlier")  # The next write then stores its task.
-        queue.get(TIMEOUT)
         site.send(task="retried")
         site.send(task="next")
     if arrives != "in time":
-        node._send(unanswered[0], TIMEOUT)
+        run_blocking(unanswered[0]())
     received += [item.value for item in node.items(f"{QUEUE}/items/")]
     assert [json.loads(it)["headers"]["task"] for it in received] == ["retried", "next"]
 

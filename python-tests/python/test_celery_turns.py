@@ -1,179 +1,88 @@
 """Which worker gets a task, and in which order a queue delivers its tasks."""
 
-import contextlib
-import math
-from collections.abc import Iterator
+import time
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from signal import SIGTERM
 from typing import Any
 
-import kombu
 import pytest
 from raft_harness import eventually
 from raft_harness.celery_site import Site
-from raft_harness.kombu_clients import HOUR, connect, consuming, publish
-from raft_harness.proxy import LatencyProxy
+from raft_harness.kombu_clients import connect, consuming, publish, record_waits
 from raft_harness.python_binding import solo
 from raft_harness.tiers import full
-from raft_py import Key, RaftNode, TooLargeError
-from raft_py._recipes import queue_waiting
+from raft_py import RaftNode
+from raft_py._recipes.queue_calls import QueueCalls
 
 QUEUE = "celery/queues/jobs"
-WITHOUT_POLLS = "from raft_py._recipes import queue_waiting; queue_waiting._POLL_INTERVAL = 3600\n"
+POOLS = [
+    ("--pool threads -c 3", 3),
+    ("--pool prefork -c 2", 2),
+    ("--pool gevent -c 2", 2),
+    ("--pool solo -c 4", 1),
+    ("--autoscale 2,1", 2),
+]
 
 
-class Workers(contextlib.ExitStack):
-    """Consumers of one queue, which record who gets each message."""
-
-    def __init__(self, node: RaftNode) -> None:
-        super().__init__()
-        self._node, self._connections = node, list[Any]()
-        self.receivers: list[int] = []
-
-    def add(self, *, is_busy: bool = False, port: int | None = None) -> None:
-        connection, index = self.enter_context(connect(port or self._node.port)), len(self._connections)
-        connection.transport.concurrency = 0 if is_busy else math.inf
-        consumer = connection.Consumer(
-            [kombu.Queue("jobs")], on_message=lambda _: self.receivers.append(index), prefetch_count=100
-        )
-        self.enter_context(consumer)
-        self._connections.append(connection)
-
-    def wait_until_all_wait(self) -> None:
-        count = len(self._connections)
-        eventually(lambda: len(self._node.keys(f"{QUEUE}/waiters/")) == count, "all workers wait")
-
-    def receive(self, total: int) -> list[int]:
-        def has_all() -> bool:
-            for connection in self._connections:
-                with contextlib.suppress(TimeoutError):
-                    connection.drain_events(timeout=0)
-            return len(self.receivers) >= total
-
-        eventually(has_all, f"{total} messages are received")
-        return self.receivers
-
-    def send_one_by_one(self, count: int) -> list[int]:
-        for total in range(1, count + 1):
-            publish(self._node, [total])
-            self.receive(total)
-            self.wait_until_all_wait()
-        return self.receivers
-
-
-@pytest.fixture
-def workers(node: RaftNode, monkeypatch: pytest.MonkeyPatch) -> Iterator[Workers]:
-    """They do not poll, because on a busy host a poll could take a task out of turn."""
-    monkeypatch.setattr(queue_waiting, "_POLL_INTERVAL", HOUR)
-    with Workers(node) as group:
-        yield group
-
-
-def test_idle_workers_take_turns_however_far_they_are(node: RaftNode, workers: Workers) -> None:
-    for port in (node.port, workers.enter_context(LatencyProxy(node.port, 0.005)).port):
-        workers.add(port=port)
-        workers.wait_until_all_wait()
-    assert workers.send_one_by_one(4) == [0, 1, 0, 1]
-
-
-@pytest.mark.parametrize(
-    ("busy", "receivers"),
-    [([True, False], [1, 0, 1]), full([True, True, False], [2]), full([True], [0, 0])],
-    ids=["only once", "two pass", "nobody else waits"],
-)
-def test_a_busy_worker_passes_its_turn(workers: Workers, busy: list[bool], receivers: list[int]) -> None:
-    for is_busy in busy:
-        workers.add(is_busy=is_busy)
-        workers.wait_until_all_wait()
-    assert workers.send_one_by_one(len(receivers)) == receivers
-
-
-@pytest.mark.full
-def test_a_busy_worker_prefetches_from_a_backlog(node: RaftNode, workers: Workers) -> None:
-    publish(node, range(20))
-    node[f"{QUEUE}/waiters/0"] = None
-    workers.add(is_busy=True)
-    workers.receive(16)
-    eventually(lambda: len(node.keys(f"{QUEUE}/waiters/")) == 2, "it leaves the rest to the other waiter")
-    assert len(node.keys(f"{QUEUE}/claims/")) == 16
-
-
-@pytest.mark.full
-def test_twelve_busy_workers_pass_about_once_for_each_task(node: RaftNode, workers: Workers) -> None:
-    for _ in range(12):
-        workers.add(is_busy=True)
-    workers.wait_until_all_wait()
-    with node.watch(f"{QUEUE}/") as watch:
-        workers.send_one_by_one(24)
-        entries = {change.revision for change in iter(lambda: watch.next(0.5), None)}
-    # The put, the claim, joining again, and two entries for a pass. At first, all twelve pass.
-    assert 3 * 24 < len(entries) <= 5 * 24 + 2 * 12 + 2
-
-
-@pytest.mark.full
-def test_a_busy_worker_that_cannot_rejoin_in_a_full_store_takes_the_task(
-    monkeypatch: pytest.MonkeyPatch,
+def test_a_worker_waits_as_a_busy_one_until_it_is_idle(
+    node: RaftNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(queue_waiting, "_POLL_INTERVAL", HOUR)
-    with solo(max_keys=20) as node, Workers(node) as workers:
-        for _ in range(3):
-            workers.add(is_busy=True)
-        workers.wait_until_all_wait()
-        publish(node, range(3), headers={"eta": (datetime.now(UTC) + timedelta(1)).isoformat()})
-        delays = node.keys(f"{QUEUE}/claims/")
-        for key in node.keys(f"{QUEUE}/items/"):
-            node[key] = node[key].replace('"eta"', '"was"')
-        # This has the form of a claim, so the store accepts it above its quota.
-        node.txn([Key(f"{QUEUE}/last").exists], [Key(f"other/{n}").increment() for n in range(30)])
-        with pytest.raises(TooLargeError):
-            node["one more"] = None
-        for total, delay in enumerate(delays, 1):
-            node.delete(delay)
-            workers.receive(total)
-        assert [it.value for it in node.items(f"{QUEUE}/attempts/")] == [1, 1, 1]
-
-
-@pytest.mark.full
-@pytest.mark.parametrize("is_busy", [False, True])
-def test_stopped_waiters_hold_up_only_one_task(node: RaftNode, is_busy: bool) -> None:
-    stopped = [f"{QUEUE}/waiters/0{n}" for n in range(2)]
-    node.txn([], [Key(key).set(None) for key in stopped])
-    with Workers(node) as workers:
-        workers.add(is_busy=is_busy)
-        eventually(lambda: len(node.keys(f"{QUEUE}/waiters/")) == 3, "it waits behind them")
+    waits = record_waits(monkeypatch)
+    with consuming(node.port, 4, concurrency=1) as receive:
         publish(node, ["task"])
-        workers.receive(1)
-        assert not [key for key in stopped if key in node]
+        eventually(lambda: waits[-1:] == [True], "the task that it has claimed makes it busy")
+        receive(1)
+        eventually(lambda: waits[-1:] == [False], "it is idle again")
+    assert waits[0] is False
+
+
+def test_a_worker_that_has_become_busy_during_its_wait_does_not_claim(
+    node: RaftNode, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def become_busy(*_: Any, **_named: Any) -> int:
+        channel.workload.concurrency = 0
+        return 1
+
+    monkeypatch.setattr(QueueCalls, "wait", become_busy)
+    with connect(node.port) as connection:
+        channel = connection.channel()
+        assert [channel._receiver.wait(channel._queue("jobs"), lambda: True) for _ in range(2)] == [0, 1]
+
+
+@pytest.mark.parametrize("count", [1, full(20)])
+def test_a_busy_worker_prefetches_what_no_other_one_takes(node: RaftNode, count: int) -> None:
+    with consuming(node.port, 100, concurrency=0) as receive:
+        publish(node, range(count))
+        assert [message.payload for message in receive(count)] == list(range(count))
 
 
 @pytest.mark.full
-@pytest.mark.parametrize(
-    ("options", "size"),
-    [
-        ("--pool threads -c 3", 3),
-        ("--pool prefork -c 2", 2),
-        ("--pool gevent -c 2", 2),
-        ("--pool solo -c 4", 1),
-        ("--autoscale 2,1", 2),
-    ],
-)
+@pytest.mark.parametrize("pool", ["prefork", "threads", "solo", "gevent", "eventlet"])
+def test_the_end_of_a_task_wakes_the_consumer(node: RaftNode, tmp_path: Path, pool: str) -> None:
+    with Site(tmp_path, f"raft://{node.address}") as site:
+        with (tmp_path / "tasks.py").open("a") as module:  # Nothing else then wakes it.
+            module.write("from raft_py._adapters.celery import prefetch; prefetch._SHORT_TASK = 3600\n")
+        site.worker("w", "--pool", pool, "--without-mingle")
+        site.send("first", "finish")
+        site.wait("run", "first")
+        site.send("an argument", "too", "many")
+        site.send("last")
+        (tmp_path / "finish").touch()
+        site.wait("run", "last")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("options", "size"), POOLS)
 def test_workers_with_several_queues_share_long_tasks(
     node: RaftNode, tmp_path: Path, options: str, size: int
 ) -> None:
-    def wait_for_waiters(count: int) -> None:
-        eventually(
-            lambda: sum("/waiters/" in key for key in node.keys("celery/")) == count, "the consumers wait"
-        )
-
     queues = [f"q{n}" for n in range(2 * size)]
     with Site(tmp_path, f"raft://{node.address}", "task_acks_late=True") as site:
-        (tmp_path / "tasks.py").write_text(WITHOUT_POLLS + (tmp_path / "tasks.py").read_text())
-        processes = []
-        for count, name in enumerate("ab", 1):  # So the first worker is next in every queue.
-            processes.append(site.worker(name, *options.split(), "-Q", ",".join(queues), "--without-mingle"))
-            wait_for_waiters(count * len(queues))
+        arguments = *options.split(), "-Q", ",".join(queues), "--without-mingle"
+        processes = [site.worker(name, *arguments) for name in "ab"]
         for queue in queues:
+            time.sleep(0.5)  # A worker that has become busy tells the node within this time.
             site.send(queue, "finish", queue=queue)
             site.wait("run", queue)
         assert site.counts("task_received") == {"a": size, "b": size}
@@ -181,7 +90,6 @@ def test_workers_with_several_queues_share_long_tasks(
         for process in processes:
             process.send(SIGTERM)
         assert [process.wait() for process in processes] == [0, 0]
-        assert not [key for key in node.keys("celery/") if "/waiters/" in key]
 
 
 @pytest.mark.parametrize(
@@ -203,11 +111,13 @@ def test_priorities_order_a_queue(node: RaftNode, steps: Any, expected: list[int
         assert [message.payload[0] for message in receive(8)] == expected
 
 
-@pytest.mark.full
-def test_a_rejected_task_keeps_its_priority(node: RaftNode) -> None:
-    for name, priority in (("rejected", 3), ("same", 3), ("less urgent", 6)):
-        publish(node, [name], priority=priority)
-    with connect(node.port) as connection:
+@pytest.mark.parametrize(("version", "counter"), [(10, 18 * 10**14), full(10, 0), full(9, 0)])
+def test_a_rejected_task_keeps_its_priority(version: int, counter: int) -> None:
+    """After a restore, job numbers can exceed the unit of a priority."""
+    with solo(max_cluster_version=version) as node, connect(node.port) as connection:
+        node[f"{QUEUE}/last"] = counter
+        for name, priority in (("rejected", 3), ("same", 3), ("less urgent", 6)):
+            publish(node, [name], priority=priority)
         channel = connection.default_channel
         channel.basic_get("jobs").requeue()
         publish(node, ["urgent"])

@@ -2,21 +2,16 @@
 
 from __future__ import annotations
 
-import contextlib
 import threading
-from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import NamedTuple
 
 from raft_py._adapters.celery.namespace import Namespace
 from raft_py._coroutines import run_blocking
-from raft_py._errors import RaftError, TooLargeError
-from raft_py._kv import requests
+from raft_py._errors import RaftError
 from raft_py._kv.recipe_io import Deadline
-from raft_py._kv.requests import Condition, Operation, first_match
 from raft_py._log import CELERY_LOG, warn_visibly
-from raft_py._recipes.queue_algorithms import Claim
-from raft_py._recipes.queue_requests import DELAYED, FAILED
+from raft_py._recipes.queue_calls import FAILED, Claim, Settlement, describe, settle
 from raft_py._recipes.recipe_algorithms import retry_during_outage
 
 _CLAIMS_PER_REQUEST = 100
@@ -28,15 +23,11 @@ _MAX_OUTAGE = 3600.0
 _OVERDUE = 0.25
 # Seconds for which a malformed message is hidden, if the store is too full to move it.
 _MALFORMED_DELAY = 60.0
-_Move = Callable[[], Awaitable[object]]
 
 
-class _Settlement(NamedTuple):
+class _Pending(NamedTuple):
     claim: Claim
-    operation: Operation
-    move: _Move | None
-    """Moves the message to another key. That takes a request of its own, because it contains the message.
-    `operation` then does nothing, and ends the claim only if a full store has refused the move."""
+    settlement: Settlement
     due: Deadline
     """When the write counts as overdue."""
 
@@ -47,35 +38,35 @@ class Settler:
     def __init__(self, keys: Namespace) -> None:
         self._io = keys.io
         self._changed = threading.Condition()
-        self._pending: list[_Settlement] = []
+        self._pending: list[_Pending] = []
         self._has_thread = False
         self._settled_count = 0
 
     def acknowledge(self, claim: Claim) -> None:
         """Deletes a message, even if its claim was lost: it need not be delivered again."""
-        deletes = [claim.keys.claim.delete(), *claim.keys.delete()]
-        exists = claim.keys.item.created == claim.item.created
-        self._add(claim, [([exists], deletes), ([claim.guard], deletes)])
+        self._add(claim, Settlement.remove())
 
-    def requeue(self, claim: Claim, *, at_end: bool = False) -> None:
-        """Lets a message be redelivered."""
-        move = partial(claim.move_to_end, self._io) if at_end else None
-        self._add(claim, [([claim.guard], [claim.keys.claim.delete()])], move)
+    def requeue(self, claim: Claim) -> None:
+        """Lets a message be redelivered, from its place in the queue."""
+        self._add(claim, Settlement.requeue())
+
+    def move_to_end(self, claim: Claim, priority: int) -> None:
+        """Lets a message be redelivered after all others with its priority."""
+        self._add(claim, Settlement.move_to_end(priority))
 
     def set_aside(self, claim: Claim, error: Exception) -> None:
         """Stops the deliveries of a malformed message."""
-        target = f"{claim.queue.name}{FAILED}{claim.keys.id}"
+        target = f"{claim.queue.name}{FAILED}{claim.id}"
         warn_visibly(CELERY_LOG, f"a malformed message becomes the failed job {target}: {error!r}")
-        hide = claim.keys.claim.set(DELAYED, ttl=_MALFORMED_DELAY)
-        self._add(claim, [([claim.guard], [hide])], partial(claim.set_aside, self._io, error))
+        self._add(claim, Settlement.fail(describe(error), _MALFORMED_DELAY))
 
     def unclaim(self, claim: Claim) -> None:
         """Puts back a message that kombu has not received, so that does not count as a delivery."""
-        self._add(claim, [([claim.guard], [claim.keys.claim.delete(), _uncount(claim)])])
+        self.postpone(claim, 0)
 
     def postpone(self, claim: Claim, delay: float) -> None:
         """As `unclaim`, and hides the message for a delay."""
-        self._add(claim, [([claim.guard], [claim.keys.claim.set(DELAYED, ttl=delay), _uncount(claim)])])
+        self._add(claim, Settlement.postpone(delay))
 
     def flush(self) -> None:
         """Waits until the cluster has the changes so far, or the timeout of the node or client has passed.
@@ -89,11 +80,9 @@ class Settler:
         with self._changed:
             self._changed.wait_for(lambda: not self._pending or self._pending[0].due.left(), timeout)
 
-    def _add(
-        self, claim: Claim, branches: list[tuple[list[Condition], list[Operation]]], move: _Move | None = None
-    ) -> None:
+    def _add(self, claim: Claim, settlement: Settlement) -> None:
         with self._changed:
-            self._pending.append(_Settlement(claim, first_match(branches), move, Deadline(_OVERDUE)))
+            self._pending.append(_Pending(claim, settlement, Deadline(_OVERDUE)))
             self._changed.notify_all()
             if not self._has_thread:
                 threading.Thread(target=self._run, name="raft-settler", daemon=True).start()
@@ -101,29 +90,19 @@ class Settler:
 
     def _run(self) -> None:
         while batch := self._next_batch():
+            send = partial(settle, self._io, [(it.claim, it.settlement) for it in batch])
             try:
-                run_blocking(retry_during_outage(self._io, Deadline(_MAX_OUTAGE), partial(self._send, batch)))
+                run_blocking(retry_during_outage(self._io, Deadline(_MAX_OUTAGE), send))
             except RaftError as error:
                 warn_visibly(CELERY_LOG, f"{len(batch)} messages may be delivered again, because of: {error}")
-            for settlement in batch:
-                settlement.claim.reservation.forget()
+                for pending in batch:
+                    pending.claim.forget()
             with self._changed:
                 del self._pending[: len(batch)]
                 self._settled_count += len(batch)
                 self._changed.notify_all()
 
-    async def _send(self, batch: list[_Settlement]) -> None:
-        for move in (it.move for it in batch if it.move):
-            with contextlib.suppress(TooLargeError):
-                await move()
-        await self._io.send(requests.transact((), [it.operation for it in batch], ()))
-
-    def _next_batch(self) -> list[_Settlement]:
+    def _next_batch(self) -> list[_Pending]:
         with self._changed:
             self._has_thread = bool(self._changed.wait_for(lambda: self._pending, _LINGER))
             return self._pending[:_CLAIMS_PER_REQUEST]
-
-
-def _uncount(claim: Claim) -> Operation:
-    attempts = claim.keys.attempts
-    return attempts.increment(-1) if claim.attempt > 1 else attempts.delete()

@@ -54,7 +54,7 @@ def _prepare_consumers(step: Any, original: Callable[..., None], consumer: Any) 
         return original(step, consumer)
     # The solo pool ignores `--concurrency`, and only `--autoscale` sets `max_concurrency`.
     concurrency = getattr(consumer.controller, "max_concurrency", None) or consumer.controller.concurrency
-    transport.concurrency = 1 if isinstance(consumer.pool, SoloPool) else concurrency
+    transport.workload.concurrency = 1 if isinstance(consumer.pool, SoloPool) else concurrency
     # A full store refuses the binding of a new queue. That must not keep a worker from starting, so the
     # queue's consumer retries it. Other programs get the error, because they may never consume the queue.
     transport.defers_bindings = True
@@ -88,7 +88,7 @@ def _check_claim_at_start(sender: Any, request: Any, **_: Any) -> None:
 
     def execute(*arguments: Any, **options: Any) -> Any:
         if _may_start(reference()):
-            return methods.execute_using_pool(reference(), *arguments, **options)
+            return _execute(reference(), *arguments, **options)
         if sender.controller.semaphore:
             _release(sender.controller.semaphore)
         return None
@@ -101,6 +101,25 @@ def _check_claim_at_start(sender: Any, request: Any, **_: Any) -> None:
     request.execute_using_pool = execute
     if sender.pool.is_green or isinstance(sender.pool, ThreadPool):  # Tasks also wait within these pools.
         request.on_accepted = accept
+
+
+def _execute(request: Any, *arguments: Any, **options: Any) -> Any:
+    """Passes a task to the pool, and tells the consumers when it has ended. Celery has no signal for that in
+    the worker's main process."""
+    methods = type(request)
+    workload = request.message.channel.workload
+
+    def finish(*results: Any, **details: Any) -> Any:
+        try:
+            return methods.on_success(request, *results, **details)
+        finally:
+            workload.notify()
+
+    request.on_success = finish  # The pool also calls this if the task has raised an exception.
+    try:
+        return methods.execute_using_pool(request, *arguments, **options)
+    finally:
+        del request.on_success  # The pool has it now. A cycle would keep the message in memory.
 
 
 def _may_start(request: Any) -> bool:
