@@ -20,7 +20,6 @@ mod gil_sharing;
 mod holder;
 mod interpreter_access;
 mod interpreter_exit;
-mod job_queue;
 mod jobs;
 mod keys;
 mod leases;
@@ -71,7 +70,6 @@ mod _native {
         holder::{holder_json, names_holder, process_name},
         import_helpers,
         interpreter_access::{after_fork_in_child, after_fork_in_parent, before_fork, end},
-        job_queue::QueueLayout,
         jobs::{Job, RemovedJob, Settlement},
         leases::Lease,
         node::Node,

@@ -24,7 +24,6 @@ __all__ = [
     "Node",
     "Process",
     "QueueCall",
-    "QueueLayout",
     "References",
     "RemovedJob",
     "Results",
@@ -259,24 +258,6 @@ class Client(Cluster):
     @property
     def endpoints(self) -> list[str]: ...
     def close(self) -> None: ...
-
-@final
-class QueueLayout:
-    ITEMS: str
-    CLAIMS: str
-    ATTEMPTS: str
-    FAILED: str
-    ERRORS: str
-    LAST: str
-    DELAYED: str
-    ID_DIGITS: int
-    ID_START: str
-    FAILED_JOBS_PER_WRITE: int
-    FAILED_BYTES_PER_WRITE: int
-    @staticmethod
-    def is_failed_job(job: bytes) -> bool: ...
-    @staticmethod
-    def resolve_failed_job(queue: str, job: str, revision: int, retry_value: str | None) -> str: ...
 
 @final
 class NewJob:

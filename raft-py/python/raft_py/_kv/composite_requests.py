@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import json
 import operator
-from collections.abc import Callable, Iterable, Sequence
-from typing import Any, NamedTuple, TypeVar
+from collections.abc import Callable, Sequence
+from typing import Any, TypeVar
 from urllib.parse import urlencode
 
 from raft_py._kv.requests import (
@@ -16,9 +16,7 @@ from raft_py._kv.requests import (
     Page,
     Request,
     Transacted,
-    first_match,
     key_value,
-    milliseconds,
     read_page,
     transact,
 )
@@ -26,13 +24,6 @@ from raft_py._types import KeyValue
 
 T = TypeVar("T")
 U = TypeVar("U")
-
-
-class KeyNames(NamedTuple):
-    """The first keys of a range."""
-
-    keys: list[str]
-    has_more: bool
 
 
 class KeyRange:
@@ -45,42 +36,6 @@ class KeyRange:
     def absent(self) -> Condition:
         """Holds if there is no such key."""
         return Condition(json.dumps({**self._where, "absent": True}))
-
-    def count(self) -> Operation:
-        """Its result is the number of keys."""
-        return Operation(json.dumps({"get": {**self._where, "count": True}}), operator.itemgetter("count"))
-
-    def delete(self) -> Operation:
-        """Deletes the keys. Its result is their number."""
-        return Operation(json.dumps({"delete": self._where}), operator.itemgetter("count"))
-
-    def keys(self, limit: int, *, descending: bool = False) -> Operation:
-        """Lists up to `limit` keys, for `run_all`. Its result is `KeyNames`, which omits binary keys."""
-
-        def read(found: Any) -> KeyNames:
-            return KeyNames([row["key"] for row in found["items"] if "key" in row], found["more"])
-
-        order = "descending" if descending else "ascending"
-        listing = {**self._where, "order": order, "limit": limit, "values": False}
-        return Operation(json.dumps({"get": listing}), read)
-
-
-def set_with_lease(key: Key, value: Any, ttl: float) -> Operation:
-    """Sets a key with a TTL. Its result is the key's revision, and the ID of its new lease."""
-    return Operation(key.set(value, ttl=ttl)._text, operator.itemgetter("revision", "lease"))
-
-
-def text_of(operation: Operation) -> str:
-    """Returns an operation's JSON, for one that has another result."""
-    return operation._text
-
-
-def set_each(prefix: str, items: Iterable[tuple[str, str]], ttl: float | None) -> str:
-    """Returns the operations that set many keys, joined by commas, at a fraction of the cost of `Key.set`.
-    An item is the digits that follow the prefix, and a result of `value_text`."""
-    start = '{"set":{"key":' + json.dumps(prefix).removesuffix('"')
-    end = "}}" if ttl is None else f',"ttl_ms":{milliseconds(ttl)}}}}}'
-    return ",".join([f'{start}{digits}","value":{value}{end}' for digits, value in items])
 
 
 def without_value(key: str) -> Operation:
@@ -97,14 +52,6 @@ def run_all(operations: Sequence[Operation]) -> Request[Transacted]:
         return Transacted(True, results, response["revision"])
 
     return Request("POST", "/api/txn", transact((), operations, ()).body, read)
-
-
-def first_match_request(branches: Sequence[tuple[list[Condition], list[Operation]]]) -> Request[Any]:
-    """As `first_match`, but as a request. Its first branch is in the outer transaction, the only one whose
-    deletes free space under the quota for its writes."""
-    (conditions, then), *others = branches
-    request = transact(conditions, then, [first_match(others)] if others else [])
-    return converted(request, lambda done: done.results if done else next(iter(done.results), None))
 
 
 def converted(request: Request[T], convert: Callable[[T], U]) -> Request[U]:

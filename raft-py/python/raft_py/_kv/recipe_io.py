@@ -28,8 +28,6 @@ if TYPE_CHECKING:
     from raft_py._kv.store import Store
 
 T = TypeVar("T")
-Undo = Callable[[], Request[Any]]
-"""Returns the request that reverts another one."""
 Take = Callable[["RecipeIo"], Coroutine[Any, Any, T]]
 """Claims or removes something."""
 Poll = Callable[[], Awaitable[float]]
@@ -90,9 +88,6 @@ class RecipeIo(Protocol):
     async def pause(self, seconds: float) -> None:
         """Waits."""
 
-    async def take(self, request: Request[T], undo: Undo, max_timeout: float = math.inf, /) -> T:
-        """Sends a destructive read. If the caller is cancelled meanwhile, sends `undo`."""
-
     async def take_or_undo(self, take: Take[T], undo: Callable[[T], Awaitable[object]], /) -> T:
         """Lets `take` finish even if the caller is cancelled. Its result then goes to `undo`."""
 
@@ -143,10 +138,6 @@ class BlockingIo:
 
     def _send(self, request: Request[T], timeout: float) -> T:
         return self._store._send(request, timeout, "linearizable", self._check)
-
-    async def take(self, request: Request[T], _undo: Undo, max_timeout: float = math.inf, /) -> T:
-        """Sends a request. If a signal handler raises an exception meanwhile, the outcome is unknown."""
-        return await type(self)(self._store).send(request, max_timeout)
 
     async def take_or_undo(self, take: Take[T], _undo: Callable[[T], Awaitable[object]], /) -> T:
         """Ignores `is_wanted`. If a signal handler raises an exception, the native call undoes itself."""
@@ -248,18 +239,6 @@ class AsyncIo:
         """Awaits a native method."""
         return await self.backend.call(Mode.ASYNC, name, argument, min(max_timeout, self.backend.timeout))
 
-    async def take(self, request: Request[T], undo: Undo, max_timeout: float = math.inf, /) -> T:
-        """Sends a request. If the caller is cancelled meanwhile and it succeeds, sends `undo`. The caller
-        waits for this for a moment. Then it continues in the background."""
-        sending: asyncio.Task[T] = _UncancellableTask(self.send(request, max_timeout))
-        try:
-            return await asyncio.shield(sending)
-        except asyncio.CancelledError:
-            undoing = _UncancellableTask(self._undo_if_sent(sending, undo))
-            self._finish(undoing)
-            await asyncio.wait({undoing}, timeout=_MIN_ATTEMPT_TIMEOUT)
-            raise
-
     async def take_or_undo(self, take: Take[T], undo: Callable[[T], Awaitable[object]], /) -> T:
         """A cancelled caller waits for `undo` for a moment. Then that continues in the background."""
         taking: asyncio.Task[T] = _UncancellableTask(take(self))
@@ -279,11 +258,6 @@ class AsyncIo:
         _run_in_background(work)
         self.backend.cleanups.add(work)
         work.add_done_callback(self.backend.cleanups.discard)
-
-    async def _undo_if_sent(self, sending: asyncio.Future[T], undo: Undo) -> None:
-        with contextlib.suppress(RaftError):
-            if await sending:
-                await self.send(undo())
 
     async def pause(self, seconds: float) -> None:
         """Waits."""
