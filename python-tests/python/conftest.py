@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 import pytest
+from raft_harness import eventually
 from raft_harness.python_binding import solo
 from raft_py import RaftNode
 
@@ -12,6 +13,7 @@ from raft_py import RaftNode
 @pytest.fixture(scope="module")
 def _module_node() -> Iterator[RaftNode]:
     with solo() as node:
+        eventually(lambda: node.status()["level"] == node.status()["latest_level"], "its version has risen")
         yield node
 
 

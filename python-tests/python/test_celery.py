@@ -23,7 +23,7 @@ from celery.exceptions import ChordError, TaskRevokedError
 from celery.worker.consumer import Connection as ConnectionStep
 from raft_harness import TIMEOUT, eventually
 from raft_harness.celery_site import celery
-from raft_harness.python_binding import run, solo
+from raft_harness.python_binding import run, solo, solo_at_version
 from raft_harness.tiers import full
 from raft_py import BadRequestError, ConfigError, RaftClient, RaftNode, TooLargeError
 from raft_py._adapters.celery import delays, routing
@@ -180,7 +180,7 @@ def test_the_client_of_a_channel_shows_the_waiting_messages(node: RaftNode) -> N
 @pytest.mark.parametrize("version", [10, full(9)])
 def test_a_queue_counts_its_tasks_after_a_purge(version: int) -> None:
     tomorrow = {"eta": (datetime.now(timezone.utc) + timedelta(1)).isoformat()}
-    with solo(max_cluster_version=version) as node, connect(node) as connection:
+    with solo_at_version(version) as node, connect(node) as connection:
         jobs = connection.SimpleQueue("jobs")
         jobs.put("running")
         running = jobs.get_nowait()

@@ -16,7 +16,7 @@ from raft_harness import TIMEOUT, Cluster, eventually
 from raft_harness.celery_site import Site
 from raft_harness.kombu_clients import connect, consuming, publish, record_waits
 from raft_harness.proxy import LatencyProxy, ResponseLossProxy
-from raft_harness.python_binding import solo
+from raft_harness.python_binding import solo_at_version
 from raft_harness.releases import previous_package
 from raft_harness.tiers import full
 from raft_py import Key, Queue, RaftClient, RaftNode, TooLargeError
@@ -116,6 +116,8 @@ def test_an_idle_consumer_writes_only_its_claim(
     node: RaftNode, claims: list[int], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     with connect(node.port) as connection:
+        connection.default_channel.basic_get("jobs")  # The client may expect the tasks of an earlier test.
+        claims.clear()
         assert connection.default_channel.basic_get("jobs") is None
     waits = record_waits(monkeypatch)
     with consuming(node.port, 2) as receive:
@@ -141,18 +143,21 @@ def test_idle_workers_share_long_tasks_evenly(
 
 
 @pytest.mark.full
-def test_tasks_from_before_an_idle_time_do_not_allow_a_batch(node: RaftNode, claims: list[int]) -> None:
+def test_tasks_from_before_an_idle_time_do_not_allow_a_batch(
+    node: RaftNode, claims: list[int], monkeypatch: pytest.MonkeyPatch
+) -> None:
     publish(node, range(10))
-    with connect(node.port) as connection:
-        channel = connection.channel()
-        messages = []
-        while len(messages) < 10:
-            messages += fetch(channel)
+    publish(node, range(10, 50), "staged")
+    waits = record_waits(monkeypatch)
+    with consuming(node.port, 64) as receive:
+        messages = receive(10)
+        eventually(lambda: len(waits) > len(claims), "it waits")
         for message in messages:
             message.ack()
-        publish(node, range(40))
-        fetch(channel)
-        assert claims[-1] == 1
+        claims.clear()
+        Queue(node, QUEUE).put_many(it.value for it in node.items("celery/queues/staged/items/"))
+        assert first_deliveries(receive(50)) == list(range(50))
+        assert claims[0] == 1
 
 
 @pytest.mark.full
@@ -209,7 +214,7 @@ def test_a_batch_whose_response_is_lost_is_delivered_once_and_in_order(node: Raf
 @pytest.mark.usefixtures("fast_consumers")
 @pytest.mark.parametrize("version", [9, 10])
 def test_large_tasks_that_do_not_fit_into_a_response_keep_their_order(version: int) -> None:
-    with solo(max_cluster_version=version) as node:
+    with solo_at_version(version) as node:
         publish(node, ([n, "x" * 1_000_000 * (1 <= n <= 9)] for n in range(64)))
         with consuming(node.port, 64) as receive:
             assert [n for n, _ in first_deliveries(receive(64))] == list(range(64))
@@ -219,7 +224,7 @@ def test_large_tasks_that_do_not_fit_into_a_response_keep_their_order(version: i
 @pytest.mark.parametrize(("version", "reserve"), [(10, 0), (9, 1024), (9, 6)])
 @pytest.mark.usefixtures("fast_consumers")
 def test_batches_drain_a_full_store(version: int, reserve: int) -> None:
-    with solo(max_keys=40, max_cluster_version=version) as node:
+    with solo_at_version(version, max_keys=40) as node:
         with pytest.raises(TooLargeError):
             publish(node, range(40))
         count = len(node.keys(f"{QUEUE}/items/"))

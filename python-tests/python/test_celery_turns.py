@@ -10,7 +10,7 @@ import pytest
 from raft_harness import eventually
 from raft_harness.celery_site import Site
 from raft_harness.kombu_clients import connect, consuming, publish, record_waits
-from raft_harness.python_binding import solo
+from raft_harness.python_binding import solo_at_version
 from raft_harness.tiers import full
 from raft_py import RaftNode
 from raft_py._recipes.queue_calls import QueueCalls
@@ -114,7 +114,7 @@ def test_priorities_order_a_queue(node: RaftNode, steps: Any, expected: list[int
 @pytest.mark.parametrize(("version", "counter"), [(10, 18 * 10**14), full(10, 0), full(9, 0)])
 def test_a_rejected_task_keeps_its_priority(version: int, counter: int) -> None:
     """After a restore, job numbers can exceed the unit of a priority."""
-    with solo(max_cluster_version=version) as node, connect(node.port) as connection:
+    with solo_at_version(version) as node, connect(node.port) as connection:
         node[f"{QUEUE}/last"] = counter
         for name, priority in (("rejected", 3), ("same", 3), ("less urgent", 6)):
             publish(node, [name], priority=priority)

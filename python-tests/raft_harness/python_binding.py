@@ -24,6 +24,15 @@ def solo(**settings: object) -> RaftNode:
     return RaftNode("solo", port, peers={"solo": f"127.0.0.1:{port}"}, **settings)  # type: ignore[arg-type]
 
 
+@contextmanager
+def solo_at_version(version: int, **settings: object) -> Iterator[RaftNode]:
+    """A started `solo` that has reached a cluster version. A client that connects earlier keeps sending the
+    requests of a lower one for a while."""
+    with solo(max_cluster_version=version, **settings) as node:
+        eventually(lambda: node.status()["level"] == version, f"the cluster version is {version}")
+        yield node
+
+
 def leaderless(**settings: Any) -> RaftNode:
     """One node of three whose peers do not exist, so that it never has a leader. It is not started."""
     ports = free_ports(3)
