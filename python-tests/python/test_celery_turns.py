@@ -140,3 +140,27 @@ def test_priorities_hold_behind_many_delayed_tasks_and_do_not_hold_those_up(node
             receive(count)[-1].ack()
         order = [message.payload for message in receive(6)]
     assert order == ["first", 100, *(f"priority {n}" for n in (0, 3, 6, 9))]
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("pool", ["prefork", "gevent", "eventlet"])
+def test_a_worker_respects_priorities_and_etas_and_acknowledges_late(
+    node: RaftNode, tmp_path: Path, pool: str
+) -> None:
+    settings = "task_acks_late=True, worker_prefetch_multiplier=1"
+    items = "celery/queues/celery/items/"
+    with Site(tmp_path, f"raft://{node.address}", settings) as site:
+        site.send("tomorrow", countdown=86_400)
+        for priority in (9, 0, 6, 3):
+            site.send(f"priority {priority}", "finish", priority=priority)
+        site.worker("w", "--pool", pool, "--without-mingle")
+        site.wait("run", "priority 0")
+        assert len(node.keys(items)) == 5
+        (tmp_path / "finish").touch()
+        site.wait("run", "priority 9")
+        eta = datetime.now(UTC) + timedelta(seconds=1)
+        site.send("soon", eta=eta)
+        eventually(lambda: len(node.keys(items)) == 1, "all other tasks are acknowledged")
+        started = dict(site.records("run"))
+    assert list(started) == [*(f"priority {n}" for n in (0, 3, 6, 9)), "soon"]
+    assert started["soon"] >= eta.timestamp()
