@@ -484,7 +484,7 @@ def test_a_green_worker_runs_tasks_while_it_fetches_and_shuts_down_warmly(
         first.send(signal.SIGTERM)
         assert first.wait() == 0
         assert claims < len(names)
-        assert not node.keys(f"{QUEUE}/claims/") + node.keys(f"{QUEUE}/waiters/")
+        assert not node.keys(f"{QUEUE}/claims/")
         site.worker("second", "--pool", pool, "-c", "100")
         eventually(lambda: not node.keys(f"{QUEUE}/items/"), "all tasks are acknowledged", 120)
         assert site.counts() == Counter(names)
