@@ -3,17 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use pyo3::prelude::*;
 use raft_common::api::job_queue::ITEMS;
 use raft_fork::sync::Mutex;
-use raft_node::blocking::parse_transaction;
-use raft_node::core::kv::Transaction;
 use raft_node::queue::{self, QueueOptions, QueueWarning};
 use raft_node::store::Value;
 
-use crate::queue_calls::QueueCall;
-use crate::text::Text;
 use crate::values::from_value;
 
 /// Converts seconds that Python has checked. It rounds up, so that a short delay does not become none.
@@ -66,7 +61,7 @@ pub(crate) struct Job {
     #[pyo3(get)]
     created: u64,
     stored: Value,
-    warnings: Warnings,
+    pub(crate) warnings: Warnings,
     /// `None` after [`Job::end`], so that a job which the program keeps does not keep its client.
     claim: Mutex<Option<Arc<queue::Job>>>,
 }
@@ -132,46 +127,11 @@ impl Job {
         let claim = self.claim.lock().take();
         drop(claim);
     }
-
-    /// `then` is a body for `POST /api/txn`. The result is whether the job was held, followed by the result
-    /// of [`QueueCall::try_claim`].
-    fn acknowledge(&self, then: Option<Text>, claim_next: u32) -> QueueCall {
-        let warnings = self.warnings.clone();
-        let job = self.held();
-        QueueCall::plain(async move |_| {
-            let Some(job) = job else { return Ok((false, Vec::new(), Vec::new())) };
-            let then = match then {
-                Some(then) => parse_transaction(&Bytes::from(then.0))?,
-                None => Transaction::new(Vec::new(), Vec::new(), Vec::new()),
-            };
-            let (is_done, next) = job.ack_with(then, claim_next).await?;
-            Ok((is_done, Job::undelivered(next, &warnings), warnings.take_failed_ids()))
-        })
-    }
-
-    /// The result has the IDs of the jobs that have become failed ones.
-    fn release(&self, error: Option<String>, delay: Option<f64>) -> QueueCall {
-        let warnings = self.warnings.clone();
-        let job = self.held();
-        QueueCall::plain(async move |_| {
-            let Some(job) = job else { return Ok(Vec::new()) };
-            job.release(error.as_deref(), delay.map(duration)).await?;
-            Ok(warnings.take_failed_ids())
-        })
-    }
-
-    fn postpone(&self, delay: f64) -> QueueCall {
-        let job = self.held();
-        QueueCall::plain(async move |_| match job {
-            Some(job) => job.postpone(duration(delay)).await,
-            None => Ok(()),
-        })
-    }
 }
 
 /// A job that was removed from its queue. Dropping it puts it back, unless it was kept.
 #[pyclass(frozen, module = "raft_py._native")]
-pub(crate) struct RemovedJob(Arc<queue::RemovedJob>);
+pub(crate) struct RemovedJob(pub(crate) Arc<queue::RemovedJob>);
 
 impl From<queue::RemovedJob> for RemovedJob {
     fn from(job: queue::RemovedJob) -> RemovedJob {
@@ -194,14 +154,9 @@ impl RemovedJob {
     fn keep(&self) {
         self.0.keep();
     }
-
-    fn put_back(&self) -> QueueCall {
-        let job = Arc::clone(&self.0);
-        QueueCall::plain(async move |_| job.put_back().await)
-    }
 }
 
-/// How [`QueueCall::settle`] ends a claim. Its constructors are the variants of [`queue::Settlement`].
+/// How `QueueCall.settle` ends a claim. Its constructors are the variants of [`queue::Settlement`].
 #[pyclass(frozen, module = "raft_py._native")]
 pub(crate) struct Settlement(pub(crate) queue::Settlement);
 

@@ -1,6 +1,7 @@
 //! The calls of job queues. Python first prepares one as a [`QueueCall`], and then passes it to a node or
 //! client, which makes it in a blocking or an awaited way.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -10,6 +11,7 @@ use pyo3::prelude::*;
 use raft_common::api::job_queue;
 use raft_fork::sync::Mutex;
 use raft_node::blocking::{Failure, parse_transaction};
+use raft_node::core::kv::Transaction;
 use raft_node::queue::{FailedJob, PutOptions, Queue, QueueOptions};
 use raft_node::store::{KeyValue, Store, Value};
 
@@ -183,6 +185,50 @@ impl QueueCall {
             Ok(store.queue(&name.0, options).try_get().await?.map(RemovedJob::from))
         });
         QueueCall { takes_jobs: true, ..call }
+    }
+
+    /// `then` is a body for `POST /api/txn`. The result is whether the job was held, followed by the result
+    /// of [`QueueCall::try_claim`].
+    #[staticmethod]
+    fn acknowledge(job: &Job, then: Option<Text>, claim_next: u32) -> QueueCall {
+        let warnings = job.warnings.clone();
+        let job = job.held();
+        QueueCall::plain(async move |_| {
+            let Some(job) = job else { return Ok((false, Vec::new(), Vec::new())) };
+            let then = match then {
+                Some(then) => parse_transaction(&Bytes::from(then.0))?,
+                None => Transaction::new(Vec::new(), Vec::new(), Vec::new()),
+            };
+            let (is_done, next) = job.ack_with(then, claim_next).await?;
+            Ok((is_done, Job::undelivered(next, &warnings), warnings.take_failed_ids()))
+        })
+    }
+
+    /// The result has the IDs of the jobs that have become failed ones.
+    #[staticmethod]
+    fn release(job: &Job, error: Option<String>, delay: Option<f64>) -> QueueCall {
+        let warnings = job.warnings.clone();
+        let job = job.held();
+        QueueCall::plain(async move |_| {
+            let Some(job) = job else { return Ok(Vec::new()) };
+            job.release(error.as_deref(), delay.map(duration)).await?;
+            Ok(warnings.take_failed_ids())
+        })
+    }
+
+    #[staticmethod]
+    fn postpone(job: &Job, delay: f64) -> QueueCall {
+        let job = job.held();
+        QueueCall::plain(async move |_| match job {
+            Some(job) => job.postpone(duration(delay)).await,
+            None => Ok(()),
+        })
+    }
+
+    #[staticmethod]
+    fn put_back(job: &RemovedJob) -> QueueCall {
+        let job = Arc::clone(&job.0);
+        QueueCall::plain(async move |_| job.put_back().await)
     }
 
     /// Ends the claims of those jobs that have not ended.
