@@ -5,9 +5,11 @@
 mod checks;
 mod proxy;
 
+use std::pin::pin;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use raft_node::blocking::{self, Call};
 use raft_node::client::{Client, ClientConfig};
 use raft_node::machine::Machine;
@@ -273,6 +275,27 @@ async fn only_the_first_wait_warns_about_an_item_that_is_no_job() {
         assert_eq!(node.store().queue("q", options.clone()).wait(Duration::ZERO).await, Ok(0));
     }
     assert_eq!(*warnings.lock().unwrap(), [QueueWarning::IgnoredKey("q/items/by-hand".into())]);
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn puts_during_the_first_wait_do_not_make_the_node_search_the_backlog() {
+    let node = start(10).await;
+    let producer = connect(node.listens_on()).queue("q", options());
+    producer.put_many(0..20_000, PutOptions::default()).await.unwrap();
+    let queue = node.store().queue("q", options());
+    let mut wait = pin!(queue.wait(TIMEOUT));
+    // Each read of the store takes at least one poll, and a search takes 20 reads.
+    let mut polls = 0;
+    let waiting = loop {
+        if let Some(waiting) = wait.as_mut().now_or_never() {
+            break waiting.unwrap();
+        }
+        polls += 1;
+        assert!(polls < 20, "the node searches the items");
+        producer.put(0).await.unwrap();
+    };
+    assert!(waiting >= 20_000);
     node.stop().await;
 }
 

@@ -3,12 +3,13 @@
 use bytes::Bytes;
 use raft_common::api::job_queue::{ID_START, is_failed_job};
 use raft_core::kv::job_keys::{CLAIMS, FAILED, ITEMS, is_job_id, job_key};
-use raft_core::kv::{JobCounts, Keys, Listing, ListingContent, Store};
+use raft_core::kv::{JobCounts, Keys, Listing, ListingContent, ListingResult, Query, QueryAnswer, Store};
+use raft_core::state_machine::StateMachine as _;
 use serde::Serialize;
 use utoipa::ToSchema;
 
 use super::{check_name, folder_keys};
-use crate::node::{AuthorizedNode, Consistency, ReadOptions, RequestError};
+use crate::node::{AuthorizedNode, ReadOptions, RequestError};
 
 /// The event loop visits so many keys before it serves other requests.
 const BATCH_KEYS: usize = 1024;
@@ -58,25 +59,31 @@ impl AuthorizedNode {
 
     /// Visits the keys only if some of them may not be jobs.
     async fn count_failed(&self, queue: &[u8], options: ReadOptions) -> Result<u64, RequestError> {
-        let keys = self.count_keys(folder_keys(queue, FAILED), options).await?;
+        let all = folder_keys(queue, FAILED);
+        if self.count_keys(all.clone(), options).await? == 0 {
+            return Ok(0);
+        }
         let numbered = Keys::starting_with(&job_key(queue, FAILED, ID_START.as_bytes()));
-        if keys == 0 || keys == self.count_keys(numbered, local(options)).await? {
+        let count_both = move |store: &Store| [all, numbered].map(|keys| count_in(store, keys));
+        if let [Some(keys), Some(jobs)] = self.node.read_store(count_both).await?
+            && keys == jobs
+        {
             return Ok(keys);
         }
         Ok(self.search_folder(queue, FAILED, is_failed_job).await?.count)
     }
 
     /// Returns the first item that is not delivered, because its name is no ID. It visits the items only if
-    /// the index has fewer jobs. Call it once the node has caught up.
-    pub(crate) async fn find_ignored_item(
-        &self,
-        queue: &str,
-        options: ReadOptions,
-    ) -> Result<Option<String>, RequestError> {
+    /// the index has fewer jobs. It checks no permissions, and does not make the node catch up.
+    pub(crate) async fn find_ignored_item(&self, queue: &str) -> Result<Option<String>, RequestError> {
         let name = queue.as_bytes();
-        let keys = self.count_keys(folder_keys(name, ITEMS), local(options)).await?;
-        let jobs = self.indexed_counts(name).await?;
-        if keys == jobs.waiting + jobs.running + jobs.delayed {
+        let owned_name = name.to_vec();
+        // A write between two reads would make the numbers differ.
+        let has_only_jobs = move |store: &Store| {
+            let JobCounts { waiting, running, delayed } = store.job_counts(&owned_name);
+            count_in(store, folder_keys(&owned_name, ITEMS)) == Some(waiting + running + delayed)
+        };
+        if self.node.read_store(has_only_jobs).await? {
             return Ok(None);
         }
         // As in `failed/`, the keys of a nested queue are no items.
@@ -86,8 +93,7 @@ impl AuthorizedNode {
     }
 
     pub(super) async fn count_keys(&self, keys: Keys, options: ReadOptions) -> Result<u64, RequestError> {
-        let listing = Listing { keys, descending: false, limit: 1, show: ListingContent::Count };
-        Ok(self.read_range(listing, None, options).await?.0.count)
+        Ok(self.read_range(counting(keys), None, options).await?.0.count)
     }
 
     /// Passes the rest of each key in a folder to `is_match`. The store may change between two batches.
@@ -103,13 +109,17 @@ impl AuthorizedNode {
         while let Some(keys) = rest {
             let search_batch = move |store: &Store| {
                 let mut last = None;
+                let mut visited = 0;
                 for (key, _) in store.key_sizes(&keys).take(BATCH_KEYS) {
                     if is_match(&key[prefix_len..]) {
                         matches.first.get_or_insert_with(|| Bytes::copy_from_slice(key));
                         matches.count += 1;
                     }
                     last = Some(key);
+                    visited += 1;
                 }
+                // A short batch is the last one, or the search would follow a busy producer for ever.
+                let last = last.filter(|_| visited == BATCH_KEYS);
                 (matches, last.map(|last| keys.clone().split_after(last, false).1))
             };
             (matches, rest) = self.node.read_store(search_batch).await?;
@@ -118,7 +128,15 @@ impl AuthorizedNode {
     }
 }
 
-/// Returns the options for further reads, after the first one has made the node catch up.
-fn local(options: ReadOptions) -> ReadOptions {
-    ReadOptions { consistency: Consistency::Stale, ..options }
+fn counting(keys: Keys) -> Listing {
+    Listing { keys, descending: false, limit: 1, show: ListingContent::Count }
+}
+
+/// Counts keys without visiting them. Returns `None` if the store refuses the query.
+fn count_in(store: &Store, keys: Keys) -> Option<u64> {
+    let query = Query::Range { listing: counting(keys), revision: None };
+    match QueryAnswer::decode(&store.query(&query.encode())) {
+        QueryAnswer::Listed(ListingResult::Page { page, .. }) => Some(page.count),
+        _ => None,
+    }
 }

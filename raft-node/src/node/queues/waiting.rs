@@ -57,7 +57,7 @@ impl AuthorizedNode {
         let items = self.count_keys(folder_keys(name, ITEMS), options).await?;
         let mut ignored_key = None;
         if wait.checks_keys && items > 0 {
-            ignored_key = Box::pin(self.find_ignored_item(&wait.queue, options)).await?;
+            ignored_key = Box::pin(self.find_ignored_item(&wait.queue)).await?;
         }
         let waiting = if wait.duration.is_zero() || ignored_key.is_some() {
             self.indexed_counts(name).await?.waiting
