@@ -128,6 +128,21 @@ def test_the_end_of_a_delay_wakes_a_waiter(shared_cluster: Cluster, begin_wait: 
     wait_for_watchers(shared_cluster[1], 0)
 
 
+def test_a_put_wakes_no_waiter_until_it_is_committed(
+    make_cluster: MakeCluster, begin_wait: BeginWait
+) -> None:
+    cluster = make_cluster(2, arguments=LONG_ELECTION_TIMEOUTS).start()
+    leader = cluster.wait_for_leader()
+    follower = cluster.followers()[0]
+    wait = begin_wait(leader, "queue=mail")
+    follower.pause()
+    put = leader.http.post(f"{WRITE}?timeout_ms=200", {"queue": "mail", "put": [{"value": 1}]})
+    assert put.code == "timeout"
+    assert leader.metrics()["raft_watchers"] == 1
+    follower.resume()
+    assert result_of(wait) == {"waiting": 1}
+
+
 def test_a_wait_reports_an_item_that_is_no_job(shared_cluster: Cluster) -> None:
     node = shared_cluster[0]
     path = "/api/queues/wait?queue=shop&check=true&wait_ms="

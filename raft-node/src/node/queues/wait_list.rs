@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use raft_core::types::{LogIndex, Time};
+use raft_core::types::Time;
 
 /// How long jobs are left to the consumers that were woken for them.
 pub(super) const CLAIM_TIMEOUT: Duration = Duration::from_millis(250);
@@ -20,15 +20,6 @@ pub(super) struct Ticket {
     number: u64,
 }
 
-/// What has happened to a queue's jobs since the list last learned about them.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct JobChanges {
-    /// The new items.
-    pub(super) added: u64,
-    /// The waiting jobs that were claimed or removed, through any node.
-    pub(super) taken: u64,
-}
-
 /// The waiters of a queue. `W` wakes one.
 #[derive(Debug)]
 pub(super) struct WaitList<W> {
@@ -38,12 +29,6 @@ pub(super) struct WaitList<W> {
     last_number: u64,
     /// The waiting jobs in this node's store.
     waiting: u64,
-    /// The jobs of this node's puts that have no result yet.
-    proposed: u64,
-    /// Those of puts that have one, but that this node has not applied, with their revisions.
-    committed: Vec<(LogIndex, u64)>,
-    /// How many jobs of those two kinds are not in the store yet. A put may be applied before its result.
-    upcoming: u64,
     /// How many woken consumers should still claim.
     expected_claims: u64,
     /// How often [`CLAIM_TIMEOUT`] has passed since the last claim.
@@ -59,9 +44,6 @@ impl<W> Default for WaitList<W> {
             woken: BTreeMap::new(),
             last_number: 0,
             waiting: 0,
-            proposed: 0,
-            committed: Vec::new(),
-            upcoming: 0,
             expected_claims: 0,
             timeouts: 0,
             deadline: None,
@@ -102,36 +84,15 @@ impl<W> WaitList<W> {
     /// Whether the list can be dropped. While a timeout runs, it stays for the waiters that come next.
     pub(super) fn is_unused(&self) -> bool {
         let has_waiters = !self.sleeping.is_empty() || !self.woken.is_empty();
-        let has_puts = self.proposed > 0 || self.upcoming > 0;
-        !has_waiters && !has_puts && self.deadline.is_none()
+        !has_waiters && self.deadline.is_none()
     }
 
-    /// Records that this node proposes a put.
-    pub(super) fn begin_put(&mut self, jobs: u64) {
-        self.proposed += jobs;
-        self.upcoming += jobs;
-    }
-
-    /// Records the end of a put, with its revision if it is committed and this node has yet to apply it.
-    pub(super) fn end_put(&mut self, jobs: u64, unapplied: Option<LogIndex>) {
-        self.proposed -= jobs;
-        self.committed.extend(unapplied.map(|revision| (revision, jobs)));
-        self.limit_upcoming();
-    }
-
-    fn limit_upcoming(&mut self) {
-        let committed: u64 = self.committed.iter().map(|(_, jobs)| jobs).sum();
-        self.upcoming = self.upcoming.min(self.proposed + committed);
-    }
-
-    /// Records the queue's state at a revision of the store.
-    pub(super) fn update(&mut self, waiting: u64, changes: JobChanges, revision: LogIndex, now: Time) {
+    /// Records the number of waiting jobs, and how many were claimed or removed through any node since the
+    /// last call.
+    pub(super) fn update(&mut self, waiting: u64, taken: u64, now: Time) {
         self.waiting = waiting;
-        self.upcoming = self.upcoming.saturating_sub(changes.added);
-        self.committed.retain(|(at, _)| *at > revision);
-        self.limit_upcoming();
-        self.expected_claims = self.expected_claims.saturating_sub(changes.taken);
-        if changes.taken > 0 || waiting == 0 {
+        self.expected_claims = self.expected_claims.saturating_sub(taken);
+        if taken > 0 || waiting == 0 {
             self.timeouts = 0;
             self.deadline = None;
         }
@@ -149,7 +110,7 @@ impl<W> WaitList<W> {
 
     /// Passes the waiters whose turn it is to `wake`. Call it after each change.
     pub(super) fn wake(&mut self, mut wake: impl FnMut(W)) {
-        let jobs = self.waiting + self.upcoming;
+        let jobs = self.waiting;
         let wanted = jobs.saturating_mul(2_u64.saturating_pow(self.timeouts));
         let wakes_busy = self.timeouts > 0 || jobs > JOBS_FOR_IDLE_CONSUMERS;
         self.expected_claims = self.expected_claims.min(wanted);

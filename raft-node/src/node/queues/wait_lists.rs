@@ -12,7 +12,7 @@ use raft_core::kv::job_keys::{CLAIMS, ITEMS, split_id};
 use raft_core::types::{LogIndex, Time};
 use raft_fork::sync::Mutex;
 
-use super::wait_list::{JobChanges, Ticket, WaitList};
+use super::wait_list::{Ticket, WaitList};
 use crate::node::watchers::Subscription;
 
 type List = WaitList<Arc<Subscription>>;
@@ -51,9 +51,9 @@ impl Table {
         }
     }
 
-    fn update(&mut self, queue: &Bytes, changes: JobChanges, store: &Store, now: Time) {
+    fn update(&mut self, queue: &Bytes, taken: u64, store: &Store, now: Time) {
         let waiting = store.job_counts(queue).waiting;
-        self.change(queue, |list| list.update(waiting, changes, store.revision(), now));
+        self.change(queue, |list| list.update(waiting, taken, now));
     }
 
     /// Updates the lists of the queues that have changed.
@@ -65,36 +65,33 @@ impl Table {
                 self.changes_after(seen, store)
             }
             // A snapshot has replaced the store, or the changes exceed the history. Any job may be new.
-            _ => {
-                let unknown = JobChanges { added: u64::MAX, taken: u64::MAX };
-                self.lists.keys().map(|queue| (queue.clone(), unknown)).collect()
-            }
+            _ => self.lists.keys().map(|queue| (queue.clone(), u64::MAX)).collect(),
         };
-        for (queue, changes) in changed {
-            self.update(&queue, changes, store, now);
+        for (queue, taken) in changed {
+            self.update(&queue, taken, store, now);
         }
     }
 
-    /// Counts the new and the taken jobs of each queue that has a list.
-    fn changes_after(&self, seen: LogIndex, store: &Store) -> BTreeMap<Bytes, JobChanges> {
-        let mut changed: BTreeMap<Bytes, JobChanges> = BTreeMap::new();
+    /// Counts the taken jobs of each queue that has a list and has changed.
+    fn changes_after(&self, seen: LogIndex, store: &Store) -> BTreeMap<Bytes, u64> {
+        let mut changed: BTreeMap<Bytes, u64> = BTreeMap::new();
         let mut deleted_items = Vec::new();
         let mut deleted_claims = BTreeSet::new();
         for change in store.changes_after(seen) {
             let Some((name, is_claim, id)) = split_job_key(change.key()) else { continue };
             let Some((queue, _)) = self.lists.get_key_value(name) else { continue };
-            let changes = changed.entry(queue.clone()).or_default();
+            let taken = changed.entry(queue.clone()).or_default();
             let job = (queue, id, change.revision());
             match (is_claim, change.show(false).now.value) {
-                (true, Some(claim)) => changes.taken += u64::from(!is_delay(&claim)),
+                (true, Some(claim)) => *taken += u64::from(!is_delay(&claim)),
                 (true, None) => _ = deleted_claims.insert(job),
-                (false, Some(_)) => changes.added += 1,
+                (false, Some(_)) => {}
                 (false, None) => deleted_items.push(job),
             }
         }
         // An item that is deleted together with its claim was not waiting.
         for (queue, ..) in deleted_items.into_iter().filter(|job| !deleted_claims.contains(job)) {
-            changed.entry(queue.clone()).or_default().taken += 1;
+            *changed.entry(queue.clone()).or_default() += 1;
         }
         changed
     }
@@ -144,7 +141,7 @@ impl WaitLists {
     pub(super) fn recount(&self, queue: &Bytes, store: &Store, now: Time) {
         self.edit(|table| {
             table.follow(store, now);
-            table.update(queue, JobChanges::default(), store, now);
+            table.update(queue, 0, store, now);
         });
     }
 
@@ -161,43 +158,6 @@ impl WaitLists {
     /// Returns the number of waiting jobs in a queue that has a list.
     pub(super) fn waiting(&self, queue: &Bytes) -> u64 {
         self.table.lock().lists.get(queue).map_or(0, WaitList::waiting)
-    }
-
-    /// Records that this node is about to propose jobs. Returns `None` if nobody waits for them.
-    pub(super) fn propose(&self, queue: Bytes, jobs: u64) -> Option<ProposedJobs<'_>> {
-        if jobs == 0 {
-            return None;
-        }
-        self.table.lock().lists.get_mut(&queue)?.begin_put(jobs);
-        Some(ProposedJobs { lists: self, queue, jobs, revision: None })
-    }
-}
-
-/// The jobs of a put that has no result yet. Dropping it ends the put.
-pub(super) struct ProposedJobs<'a> {
-    lists: &'a WaitLists,
-    queue: Bytes,
-    jobs: u64,
-    revision: Option<LogIndex>,
-}
-
-impl ProposedJobs<'_> {
-    pub(super) fn wake_waiters(&self) {
-        self.lists.edit(|table| table.change(&self.queue, |_| {}));
-    }
-
-    /// Ends a put that has stored its jobs. A follower may get that result before it applies the put.
-    pub(super) fn committed_at(mut self, revision: LogIndex) {
-        self.revision = Some(revision);
-    }
-}
-
-impl Drop for ProposedJobs<'_> {
-    fn drop(&mut self) {
-        self.lists.edit(|table| {
-            let unapplied = self.revision.filter(|revision| Some(*revision) > table.seen);
-            table.change(&self.queue, |list| list.end_put(self.jobs, unapplied));
-        });
     }
 }
 

@@ -32,7 +32,7 @@ pub(crate) struct JobWait {
 /// The end of a wait for a job.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
 pub(crate) struct WaitOutcome {
-    /// The number of waiting jobs, with those that this node is about to store. Unless it is 0, claim one.
+    /// The number of waiting jobs. Unless it is 0, claim one.
     pub(crate) waiting: u64,
     /// With `check=true`, an item that is not delivered, because its name is no job ID.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -2,13 +2,11 @@
 
 use std::time::Duration;
 
-use futures_util::future::join;
 use raft_core::kv::job_keys::{ID_DIGITS, MAX_PRIORITY};
 use raft_core::kv::{Answer, ExtendedResult, ExtendedTransaction, QueueRequest, Reply, Request, Response};
 use raft_core::types::LogIndex;
 
 use super::check_name;
-use super::wait_lists::ProposedJobs;
 use crate::node::keys::check_json;
 use crate::node::transactions::{check_ttl, check_values};
 use crate::node::{AuthorizedNode, RequestError, WriteOptions, unexpected_response};
@@ -24,22 +22,11 @@ impl AuthorizedNode {
         extended: ExtendedTransaction,
         options: WriteOptions,
     ) -> Result<(ExtendedResult, LogIndex), RequestError> {
-        let due_jobs = extended.queue.as_ref().map(|queue| (queue.name.clone(), count_due(queue)));
         let request = Request::Extended(Box::new(extended));
         let data = self.encode_request(&request)?;
-        let proposed = due_jobs.and_then(|(name, count)| self.node.shared.wait_lists.propose(name, count));
-        // The first poll sends the put. A claim names no job, so it can follow the put into the log before
-        // that is committed.
-        let commit = self.commit_request(&request, data, options);
-        let wake = async { proposed.iter().for_each(ProposedJobs::wake_waiters) };
-        let Response { revision, reply } = join(commit, wake).await.0?;
+        let Response { revision, reply } = self.commit_request(&request, data, options).await?;
         match reply {
-            Reply::Extended(result) => {
-                if let Some(proposed) = proposed.filter(|_| !result.ids.is_empty()) {
-                    proposed.committed_at(revision);
-                }
-                Ok((*result, revision))
-            }
+            Reply::Extended(result) => Ok((*result, revision)),
             Reply::Answer(Answer::Refused(refusal)) => Err(RequestError::Refused(refusal)),
             Reply::Answer(Answer::Unreadable) => {
                 Err(RequestError::Invalid("the transaction has an invalid key or block".into()))
@@ -85,9 +72,4 @@ impl AuthorizedNode {
         }
         Ok(())
     }
-}
-
-/// Counts the new jobs that can be claimed at once.
-fn count_due(queue: &QueueRequest) -> u64 {
-    queue.put.iter().filter(|job| job.value.is_some() && job.delay.is_none()).count() as u64
 }

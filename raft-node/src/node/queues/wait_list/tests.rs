@@ -15,9 +15,9 @@ fn woken(list: &mut WaitList<u32>) -> Vec<u32> {
     all
 }
 
-/// Applies changes at revision 5, and returns the waiters that they wake.
-fn apply(list: &mut WaitList<u32>, waiting: u64, added: u64, taken: u64) -> Vec<u32> {
-    list.update(waiting, JobChanges { added, taken }, LogIndex(5), Time::ZERO);
+/// Updates the list, and returns the waiters that this wakes.
+fn apply(list: &mut WaitList<u32>, waiting: u64, taken: u64) -> Vec<u32> {
+    list.update(waiting, taken, Time::ZERO);
     woken(list)
 }
 
@@ -29,59 +29,30 @@ fn time_out(list: &mut WaitList<u32>) -> Vec<u32> {
 #[test]
 fn each_job_wakes_one_waiter_in_order() {
     let (mut list, _) = list_of(5);
-    assert_eq!(apply(&mut list, 2, 2, 0), [0, 1]);
-    assert_eq!(apply(&mut list, 1, 0, 1), NOBODY);
+    assert_eq!(apply(&mut list, 2, 0), [0, 1]);
+    assert_eq!(apply(&mut list, 1, 1), NOBODY);
     // A claim and a put leave the count unchanged.
-    assert_eq!(apply(&mut list, 1, 1, 1), [2]);
-    assert_eq!(apply(&mut list, 0, 0, 1), NOBODY);
+    assert_eq!(apply(&mut list, 1, 1), [2]);
+    assert_eq!(apply(&mut list, 0, 1), NOBODY);
     assert_eq!(list.deadline(), None);
-}
-
-#[test]
-fn a_put_wakes_one_waiter_whether_its_result_or_its_entry_comes_first() {
-    for is_applied_first in [true, false] {
-        let (mut list, _) = list_of(3);
-        list.begin_put(1);
-        assert_eq!(woken(&mut list), [0]);
-        assert_eq!(list.deadline(), None, "nobody can claim it yet");
-        if !is_applied_first {
-            list.end_put(1, Some(LogIndex(5)));
-            assert_eq!(woken(&mut list), NOBODY);
-        }
-        assert_eq!(apply(&mut list, 1, 1, 0), NOBODY);
-        if is_applied_first {
-            list.end_put(1, None);
-            assert_eq!(woken(&mut list), NOBODY);
-        }
-    }
-}
-
-#[test]
-fn a_failed_put_does_not_delay_the_next_job() {
-    let (mut list, _) = list_of(2);
-    list.begin_put(1);
-    assert_eq!(woken(&mut list), [0]);
-    list.end_put(1, None);
-    assert_eq!(woken(&mut list), NOBODY);
-    assert_eq!(apply(&mut list, 1, 1, 0), [1]);
 }
 
 #[test]
 fn each_timeout_wakes_twice_as_many_until_a_claim() {
     let (mut list, _) = list_of(10);
-    assert_eq!(apply(&mut list, 1, 1, 0), [0]);
+    assert_eq!(apply(&mut list, 1, 0), [0]);
     assert_eq!(list.deadline(), Some(Time::ZERO + CLAIM_TIMEOUT));
     assert_eq!(time_out(&mut list), [1, 2]);
     assert_eq!(time_out(&mut list), [3, 4, 5, 6]);
-    assert_eq!(apply(&mut list, 0, 0, 1), NOBODY);
-    assert_eq!(apply(&mut list, 1, 1, 0), [7]);
+    assert_eq!(apply(&mut list, 0, 1), NOBODY);
+    assert_eq!(apply(&mut list, 1, 0), [7]);
 }
 
 #[test]
 fn a_cancelled_waiter_passes_its_turn_on() {
     let (mut list, tickets) = list_of(4);
     list.remove(tickets[0], false);
-    assert_eq!(apply(&mut list, 1, 1, 0), [1]);
+    assert_eq!(apply(&mut list, 1, 0), [1]);
     list.remove(tickets[1], false);
     assert_eq!(woken(&mut list), [2]);
     list.remove(tickets[2], true);
@@ -94,17 +65,17 @@ fn a_busy_waiter_needs_a_timeout_or_more_than_four_jobs() {
     list.add(true, 0);
     list.add(true, 1);
     list.add(false, 2);
-    assert_eq!(apply(&mut list, 4, 4, 0), [2]);
-    assert_eq!(apply(&mut list, 5, 1, 0), [0, 1]);
+    assert_eq!(apply(&mut list, 4, 0), [2]);
+    assert_eq!(apply(&mut list, 5, 0), [0, 1]);
     list.add(true, 3);
-    assert_eq!(apply(&mut list, 1, 0, 4), NOBODY);
+    assert_eq!(apply(&mut list, 1, 4), NOBODY);
     assert_eq!(time_out(&mut list), [3]);
 }
 
 #[test]
 fn a_list_without_waiters_is_unused_after_its_timeout() {
     let (mut list, tickets) = list_of(1);
-    assert_eq!(apply(&mut list, 1, 1, 0), [0]);
+    assert_eq!(apply(&mut list, 1, 0), [0]);
     list.remove(tickets[0], true);
     assert!(!list.is_unused());
     assert_eq!(time_out(&mut list), NOBODY);

@@ -84,17 +84,6 @@ fn neither_an_acknowledgement_nor_a_delay_is_the_expected_claim() {
 }
 
 #[test]
-fn a_proposal_wakes_one_waiter_before_it_is_applied() {
-    let mut fixture = Fixture::new(5);
-    let proposed = fixture.lists.propose(QUEUE, 1).unwrap();
-    proposed.wake_waiters();
-    assert_eq!(fixture.lists.woken_with(&QUEUE, fixture.tickets[0]), Some(1));
-    proposed.committed_at(LogIndex(1));
-    fixture.put(None);
-    assert_eq!(fixture.woken_at(Time::ZERO), 1);
-}
-
-#[test]
 fn nothing_remains_of_a_queue_without_waiters() {
     let mut fixture = Fixture::new(1);
     fixture.put(None);
