@@ -5,6 +5,7 @@ import time
 from pathlib import Path
 from typing import Any
 
+from raft_harness import MakeCluster
 from raft_harness.cli_fixtures import Cli
 
 DAY_MS = 86_400_000
@@ -42,6 +43,19 @@ def test_delays_survive_an_undo(client_cli: Cli, tmp_path: Path) -> None:
     failed = client_cli.json("queue", "jobs", "app/mail")["jobs"]
     assert [job["id"] for job in failed] == [missing, again]
     assert all("the end of its delay is unknown" in job["error"] for job in failed)
+
+
+def test_timestamps_are_no_queues_after_a_revision_bump(make_cluster: MakeCluster) -> None:
+    cli = Cli(make_cluster(1).start()[0])
+
+    def write_counters(folder: str) -> None:
+        write(cli, queue=f"{folder}/mail", put=[{}])
+        cli.node.http.set_key(f"{folder}/login/last", int(time.time() * 1000)).ok()
+
+    write_counters("before")
+    cli.node.http.post("/api/bump_revision", {}).ok()
+    write_counters("later")
+    assert [queue["name"] for queue in cli.json("queue", "list")["queues"]] == ["before/mail", "later/mail"]
 
 
 def test_a_drained_queue_is_listed_and_other_counters_are_not(client_cli: Cli) -> None:
