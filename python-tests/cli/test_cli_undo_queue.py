@@ -45,6 +45,35 @@ def test_delays_survive_an_undo(client_cli: Cli, tmp_path: Path) -> None:
     assert all("the end of its delay is unknown" in job["error"] for job in failed)
 
 
+def export_after_delete(cli: Cli, prefix: str) -> list[str]:
+    """Deletes a prefix, and returns the keys of the queue in an export of the revision before that."""
+    revision = int(cli.ok("delete", "--prefix", prefix).split()[-1])
+    export = cli.run("export", "app/", "--revision", str(revision - 1))
+    return [record["key"].removeprefix("app/mail/") for record in json.loads(export.out)]
+
+
+def test_a_job_that_still_exists_is_not_exported_as_failed(client_cli: Cli) -> None:
+    (job,) = write(client_cli, put=[delayed("pay", DAY_MS)])["ids"]
+    client_cli.ok("delete", f"app/mail/due/{job}")
+    assert export_after_delete(client_cli, "app/mail/claims/") == [f"items/{job}", "last"]
+
+
+def test_a_job_that_is_exported_as_failed_has_no_attempts(client_cli: Cli) -> None:
+    failed, waiting = write(client_cli, put=[delayed("pay", DAY_MS), {"value": "ship"}])["ids"]
+    without_item = f"{1:020}"
+    for job in (failed, waiting, without_item):
+        client_cli.node.http.set_key(f"app/mail/attempts/{job}", 3).ok()
+    client_cli.ok("delete", f"app/mail/due/{failed}")
+    assert sorted(export_after_delete(client_cli, "app/")) == [
+        f"attempts/{without_item}",
+        f"attempts/{waiting}",
+        f"errors/{failed}",
+        f"failed/{failed}",
+        f"items/{waiting}",
+        "last",
+    ]
+
+
 def test_timestamps_are_no_queues_after_a_revision_bump(make_cluster: MakeCluster) -> None:
     cli = Cli(make_cluster(1).start()[0])
 

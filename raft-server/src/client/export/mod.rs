@@ -41,7 +41,10 @@ pub(super) async fn from_cluster(store: &Store, prefix: &str, at: RevisionArg) -
             export.add(item, lifetime).await?;
         }
     }
-    let ClusterExport { records, omitted, failed_jobs, .. } = export;
+    let ClusterExport { mut records, delays, omitted, failed_jobs } = export;
+    for attempts in delays.into_iter().flat_map(Delays::into_attempts) {
+        records.add(&attempts, None)?;
+    }
     let is_empty = records.count == 0;
     records.finish()?;
     if failed_jobs > 0 {
@@ -82,9 +85,20 @@ impl ClusterExport<'_> {
             }
             Lifetime::Ended => return self.add_ended(item).await,
         };
-        let Some(keys) = failed_job else { return self.records.add(item, lease) };
-        self.failed_jobs += 1;
-        keys.iter().try_for_each(|key| self.records.add(key, lease))
+        let Some(delays) = &mut self.delays else { return self.records.add(item, lease) };
+        let is_held = lease.is_none() && delays.hold_attempts(item);
+        if is_held {
+            return Ok(());
+        }
+        let attempts = delays.take_attempts(item);
+        if let Some(keys) = failed_job {
+            self.failed_jobs += 1;
+            return keys.iter().try_for_each(|key| self.records.add(key, lease));
+        }
+        if let Some(attempts) = attempts {
+            self.records.add(&attempts, None)?;
+        }
+        self.records.add(item, lease)
     }
 
     async fn add_ended(&mut self, item: &KeyValue) -> Result<(), Failure> {
