@@ -29,8 +29,10 @@ use crate::client::encoded;
 use crate::store::{KeyValue, KeyValueExt as _, Keys, Range, Value, prefix};
 
 /// The shortest interval between two polls.
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// The interval is at least this multiple of a search's duration, which grows with the delayed jobs.
+const MIN_POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// The longest one. A search's duration includes the stalls of a node, and retries.
+const MAX_POLL_INTERVAL: Duration = Duration::from_secs(2);
+/// In between, the interval is this multiple of a search's duration, which grows with the delayed jobs.
 const POLL_INTERVAL_FACTOR: u32 = 10;
 /// The most jobs that a node lists at once.
 const MAX_LISTED: usize = 50;
@@ -171,7 +173,7 @@ async fn search(queue: &Queue, limit: usize) -> Result<Candidates, Failure> {
 pub(super) async fn poll(queue: &Queue, read: Read) -> Result<Found, Failure> {
     let began = Instant::now();
     let mut found = search(queue, CANDIDATES).await?;
-    let interval = POLL_INTERVAL.max(began.elapsed() * POLL_INTERVAL_FACTOR);
+    let interval = poll_interval(began.elapsed());
     match read {
         Read::Wait(_) if found.ids.is_empty() => sleep(interval).await,
         Read::Wait(Consumer::Busy) if found.ids.len() as u64 <= MAX_LEFT_TO_IDLE => {
@@ -182,6 +184,10 @@ pub(super) async fn poll(queue: &Queue, read: Read) -> Result<Found, Failure> {
         Read::Wait(_) | Read::Count | Read::Check => {}
     }
     Ok(Found { waiting: found.ids.len() as u64, ignored_key: found.ignored_key })
+}
+
+fn poll_interval(search: Duration) -> Duration {
+    (search * POLL_INTERVAL_FACTOR).clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL)
 }
 
 async fn claim(queue: &Queue, request: Claim, on_timeout: Option<OnTimeout<'_>>) -> Result<Outcome, Failure> {
@@ -324,4 +330,15 @@ pub(super) async fn counts(queue: &Queue) -> Result<QueueCounts, Failure> {
     let keys = store.range(Range::new(prefix(&folder)).keys_only().at_revision(claims.revision)).await?.items;
     let failed = keys.iter().filter(|entry| is_failed_job(&entry.key[folder.len()..])).count() as u64;
     Ok(QueueCounts { waiting: items.saturating_sub(running + delayed), running, delayed, failed })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_poll_interval_follows_the_duration_of_a_search_but_not_of_a_stall() {
+        let intervals = [1, 67, 3000].map(|ms| poll_interval(Duration::from_millis(ms)).as_millis());
+        assert_eq!(intervals, [200, 670, 2000]);
+    }
 }
