@@ -60,12 +60,22 @@ impl Delivery {
     /// Ends the claim, and counts the attempt.
     fn requeue(&self, delay: Option<Delay>, due: DueKey) -> Transaction {
         let keys = self.keys();
-        self.guarded(delay.map_or_else(|| keys.delete([CLAIMS]), |delay| keys.hide(delay, due)))
+        let mut txn = self.guarded(delay.map_or_else(|| keys.delete([CLAIMS]), |it| keys.hide(it, due)));
+        if due == DueKey::Omitted {
+            // Nodes accept this form above the quota: see `raft-node/src/node/claim_reserve.rs`.
+            txn.blocks[0].conditions.push(Condition::present(keys.of(ITEMS)));
+        }
+        txn
     }
 
     pub(super) fn postpone(&self, delay: Option<Delay>, due: DueKey) -> Transaction {
+        let keys = self.keys();
         let mut txn = self.requeue(delay, due);
-        txn.blocks[0].then.push(self.keys().set_attempts(self.job.attempt - 1));
+        txn.blocks[0].then.push(match (due, self.job.attempt) {
+            // That form may change a counter, but not set it.
+            (DueKey::Omitted, 2..) => Operation::Increment { key: keys.of(ATTEMPTS), by: -1 },
+            _ => keys.set_attempts(self.job.attempt - 1),
+        });
         txn
     }
 

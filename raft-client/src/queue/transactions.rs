@@ -34,7 +34,6 @@ impl JobKeys<'_> {
         Operation::Set(Set { key: self.of(folder), value: Some(value), lease, previous: false })
     }
 
-    /// Unlike a decrement, setting a lower number never exceeds the quota.
     pub(super) fn set_attempts(self, attempts: u64) -> Operation {
         match attempts {
             0 => Operation::Delete { keys: Keys::One(self.of(ATTEMPTS)), previous: false },

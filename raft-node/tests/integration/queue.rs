@@ -172,6 +172,35 @@ async fn consumers_work_in_a_full_store() {
     }
 }
 
+#[tokio::test]
+async fn jobs_are_released_and_postponed_in_a_store_without_a_free_byte() {
+    for version in VERSIONS {
+        let node = start_with(version, |config| config.limits.store_mib = 1).await;
+        let store = connect(node.listens_on());
+        let queue = store.queue("q", options().max_attempts(None));
+        queue.put_many(0..6, PutOptions::default()).await.unwrap();
+        // A postponement deletes the count of a first attempt, and lowers that of a later one.
+        for job in queue.try_claim(4).await.unwrap() {
+            job.release(None, None).await.unwrap();
+        }
+        for size in (0..20).rev().map(|doublings| 1 << doublings) {
+            let _ = store.set(&format!("filler/{size}"), "x".repeat(size)).await;
+        }
+        let jobs = queue.try_claim(6).await.unwrap();
+        assert_eq!(store.set("a", 1).await.unwrap_err().code, FailureCode::TooLarge);
+        for (pair, delay) in [([0, 4], Duration::ZERO), ([1, 5], TIMEOUT)] {
+            for job in pair.map(|position| &jobs[position]) {
+                assert_eq!(job.postpone(delay).await, Ok(()), "version {version}, {job:?}");
+            }
+        }
+        assert_eq!(jobs[2].release(None, None).await, Ok(()));
+        assert_eq!(jobs[3].release(None, Some(TIMEOUT)).await, Ok(()));
+        let counts = queue.counts().await.unwrap();
+        assert_eq!((counts.waiting, counts.running, counts.delayed), (3, 0, 3));
+        node.stop().await;
+    }
+}
+
 /// Returns the requests and log entries for each job, if 16 clients work off a backlog while they add to it.
 async fn cost_of_a_job(uses_stream: bool) -> (f64, f64) {
     const ROUNDS: u32 = 50;
