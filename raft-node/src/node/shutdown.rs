@@ -1,8 +1,9 @@
 //! The shutdown state of a node, and the errors of requests that a shutdown or failure interrupts.
 
 use std::sync::atomic::Ordering;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use futures_util::FutureExt as _;
 use raft_common::leases::{REVOKE_TIMEOUT, Revocations};
 use raft_common::system::threads;
 use raft_core::consensus::Consensus;
@@ -43,7 +44,9 @@ impl Node {
         let leases = self.local_leases().close();
         self.shared.stop_requested.send_replace(true);
         let try_stop = || !matches!(self.shared.inbox.try_send(Input::Stop), Err(TrySendError::Full(_)));
-        if (leases.is_empty() || self.is_terminated()) && try_stop() {
+        let has_returned_jobs = self.local_job_waits().writes_ended().now_or_never().is_some();
+        let holds_nothing = leases.is_empty() && has_returned_jobs;
+        if (holds_nothing || self.is_terminated()) && try_stop() {
             return;
         }
         // On a thread, because the caller may have no runtime, or may be cancelled.
@@ -67,7 +70,14 @@ impl Node {
             Ok(root.delete_lease(lease, WriteOptions { session: None, timeout: Some(timeout) }).await?)
         };
         let runtime = Builder::new_current_thread().enable_time().build()?;
-        Ok(runtime.block_on(leases.run(REVOKE_TIMEOUT, revoke))?)
+        let release = async {
+            // A revocation would count the attempt of a job that is on its way back to its queue.
+            let began = Instant::now();
+            within(REVOKE_TIMEOUT / 2, self.local_job_waits().writes_ended()).await;
+            let waited = began.elapsed().min(REVOKE_TIMEOUT / 2);
+            leases.run(REVOKE_TIMEOUT.saturating_sub(waited), revoke).await
+        };
+        Ok(runtime.block_on(release)?)
     }
 
     /// Makes [`Node::ready`] and `GET /readyz` fail from now on, while the node continues to serve requests.

@@ -10,10 +10,11 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
+use futures_util::future::try_join_all;
 use raft_node::blocking::{self, Call};
 use raft_node::client::{Client, ClientConfig};
 use raft_node::machine::Machine;
-use raft_node::queue::{PutOptions, Queue, QueueOptions, QueueWarning};
+use raft_node::queue::{Job, PutOptions, Queue, QueueOptions, QueueWarning};
 use raft_node::store::{Op, Store, ValueExt as _, prefix};
 use raft_node::{Config, FailureCode, Node, NodeBuilder};
 use tokio::task::JoinSet;
@@ -291,6 +292,30 @@ async fn stopping_a_node_ends_the_waits_of_its_program() {
     };
     let (claimed, ()) = tokio::join!(tokio::time::timeout(TIMEOUT, queue.claim(Duration::MAX)), stop);
     assert_eq!(claimed.unwrap().unwrap_err().code, FailureCode::ShuttingDown);
+}
+
+#[tokio::test]
+async fn a_stopping_node_lets_undelivered_jobs_return_uncounted() {
+    const JOBS: u32 = 10;
+    for removes in [true, false] {
+        let cluster = raft_node::testing::start(3, Empty::default).await.unwrap();
+        let leader = cluster.leader().await.unwrap();
+        let follower = (leader + 1) % 3;
+        let remaining = cluster[leader].store().queue("q", options());
+        remaining.put_many(0..JOBS, PutOptions::default()).await.unwrap();
+        let queue = cluster[follower].store().queue("q", options());
+        if removes {
+            drop(try_join_all((0..JOBS).map(|_| queue.try_get())).await.unwrap());
+        } else {
+            remaining.put(JOBS).await.unwrap();
+            let stream = queue.jobs(JOBS + 1);
+            assert_eq!(stream.next().await.unwrap().ack([]).await, Ok(true));
+        }
+        cluster.stop(follower).await;
+        let jobs = remaining.try_claim(JOBS).await.unwrap();
+        let attempts: Vec<_> = jobs.iter().map(Job::attempt).collect();
+        assert_eq!(attempts, [1; JOBS as usize], "removes: {removes}");
+    }
 }
 
 #[tokio::test]
