@@ -89,6 +89,12 @@ def python_queue(node, tag):
     queue.claim(REQUEST_TIMEOUT).ack()
 
 
+def python_empty_queue(node, tag):
+    queue = Queue(node.raft, tag)
+    queue.counts()
+    assert not list(queue.jobs(timeout=0))
+
+
 def python_write(run, on):
     """An object's first call after a start makes two requests, because it asks for the cluster version."""
     return Operation(
@@ -120,7 +126,8 @@ PYTHON = {
     "watch": Operation(WRITES | READS, python_watch, requests=3),
     "lease": Operation(WRITES, python_lease, requests=3),
     "lock": Operation(WRITES, python_lock, requests=2),
-    "queue": Operation(WRITES | READS, python_queue, requests=3),
+    "queue": Operation(WRITES, python_queue, requests=3),
+    "empty_queue": Operation(READS, python_empty_queue, requests=2),
     "status": Operation(STATUS, lambda node, _: node.raft.status()),
 }
 
