@@ -242,3 +242,13 @@ def test_a_refused_put_of_a_batch_stops_no_other() -> None:
             batch.add(queue.put, n)
         results = batch.execute(return_exceptions=True)
         assert [type(it) for it in results] == [str, str, TooLargeError]
+
+
+def test_jobs_with_a_single_attempt_are_claimed_alone(node: RaftNode) -> None:
+    """Otherwise a crash would fail the jobs of the batch that never ran."""
+    queue = Queue(node, "once", max_attempts=1)
+    queue.put_many([1, 2, 3, 4])
+    for job in queue.jobs(4, timeout=0):
+        with job:
+            assert queue.counts().claimed == 1
+    assert queue.counts() == QueueCounts(0, 0, 0, 0)

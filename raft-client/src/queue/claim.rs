@@ -28,7 +28,8 @@ impl Queue {
     }
 
     /// Claims up to `limit` of the oldest waiting jobs with one write, and does not wait for any. One write
-    /// takes at most 256 jobs and about 1 MiB. With `max_attempts`, a redelivered job is claimed alone.
+    /// takes at most 256 jobs and about 1 MiB. With `max_attempts`, a redelivered job is claimed alone, as is
+    /// every job if that is 1.
     ///
     /// The result can be empty although jobs wait, so call [`Queue::wait`] to learn whether there are any.
     pub async fn try_claim(&self, limit: u32) -> Result<Vec<Job>, Failure> {
@@ -48,7 +49,9 @@ impl Queue {
         }
         let ttl_ms = Some(millis(self.options().ttl)?);
         let max_attempts = self.options().max_attempts;
-        Ok(QueueWrite::Claim(Claim { limit: limit.min(Claim::MAX_JOBS as u32), ttl_ms, max_attempts }))
+        // With a single attempt, a crash would fail the jobs of a batch that have not run.
+        let max_jobs = if max_attempts == Some(1) { 1 } else { Claim::MAX_JOBS as u32 };
+        Ok(QueueWrite::Claim(Claim { limit: limit.min(max_jobs), ttl_ms, max_attempts }))
     }
 
     /// Sends a claim, and ends the caller's turn.
