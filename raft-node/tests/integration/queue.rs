@@ -163,10 +163,11 @@ async fn consumers_work_in_a_full_store() {
         };
         assert_eq!(full.code, FailureCode::TooLarge);
         let retried = store.queue("q", options()).claim(TIMEOUT).await.unwrap().unwrap();
-        let jobs = queue.try_claim(2).await.unwrap();
+        let failed = queue.claim(TIMEOUT).await.unwrap().unwrap();
+        let finished = queue.claim(TIMEOUT).await.unwrap().unwrap();
         assert_eq!(retried.release(None, Some(TIMEOUT)).await, Ok(()));
-        assert_eq!(jobs[0].release(Some("no space for this"), None).await, Ok(()));
-        assert_eq!(jobs[1].ack([]).await, Ok(true));
+        assert_eq!(failed.release(Some("no space for this"), None).await, Ok(()));
+        assert_eq!(finished.ack([]).await, Ok(true));
         let counts = queue.counts().await.unwrap();
         assert_eq!((counts.running, counts.delayed, counts.failed), (0, 1, 1));
         node.stop().await;
