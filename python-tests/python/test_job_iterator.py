@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 from raft_harness import TIMEOUT, eventually
+from raft_harness.node_metrics import committed_writes
 from raft_harness.python_binding import run, solo
 from raft_py import (
     AsyncQueue,
@@ -40,10 +41,6 @@ def filled(client: RaftNode | RaftClient, values: Any, **settings: Any) -> Queue
     return queue
 
 
-def log_length(node: RaftNode) -> int:
-    return node.status()["commit_index"]
-
-
 def drain(queue: Queue) -> list[tuple[Any, int]]:
     """Returns the value and the attempt of each waiting job."""
     return [(job.value, job.attempt) for job in queue.jobs(timeout=0) if job.ack()]
@@ -52,11 +49,11 @@ def drain(queue: Queue) -> list[tuple[Any, int]]:
 @pytest.mark.parametrize("batch", [1, 16])
 def test_an_acknowledgement_claims_the_next_jobs(node: RaftNode, batch: int) -> None:
     queue = filled(node, range(40))
-    before = log_length(node)
+    before = committed_writes(node)
     for job in queue.jobs(batch, timeout=0):
         assert queue.counts().claimed <= batch
         assert job.ack([Key(f"done/{job.value:02}").increment()])
-    assert log_length(node) - before == 41
+    assert committed_writes(node) - before == 41
     done = list(node.items("done/"))
     assert [item.value for item in done] == [1] * 40
     assert done == sorted(done, key=lambda item: item.revision)
@@ -227,9 +224,9 @@ def test_consecutive_puts_of_a_batch_share_a_write(node: RaftNode) -> None:
     batch.add(other.put, "other")
     with pytest.raises(BadRequestError, match="delay is -1"):
         batch.add(queue.put, 1, delay=-1)
-    before = log_length(node)
+    before = committed_writes(node)
     ids = batch.execute()
-    assert log_length(node) - before == 2
+    assert committed_writes(node) - before == 2
     assert [node[f"jobs/items/{it}"] for it in ids[:4]] == [[0], [0, 1], [0, 1, 2], "later"]
     assert (queue.counts(), other.get(0)) == (QueueCounts(3, 0, 1, 0), "other")
 

@@ -3,7 +3,6 @@
 import asyncio
 import contextlib
 import random
-import re
 import signal
 import time
 from collections.abc import Iterator
@@ -13,7 +12,8 @@ from queue import SimpleQueue
 from typing import Any
 
 import pytest
-from raft_harness import TIMEOUT, Http, eventually
+from raft_harness import TIMEOUT, eventually
+from raft_harness.node_metrics import ROOT_TOKEN, committed_writes, metric
 from raft_harness.python_binding import run, running, solo
 from raft_harness.seeds import seed
 from raft_py import (
@@ -32,7 +32,6 @@ from raft_py._kv import recipe_io, undo_on_close
 from raft_py._recipes import queue_calls
 
 HOUR = 3600
-ROOT_TOKEN = "r" * 32
 
 
 @pytest.fixture(autouse=True)
@@ -50,17 +49,9 @@ def node() -> Iterator[RaftNode]:
         yield node
 
 
-def metric(node: RaftNode, name: str, label: str = "") -> float:
-    """Adds up the series whose labels contain a text."""
-    with contextlib.closing(Http("127.0.0.1", node.port)) as http:
-        http.headers = {"Authorization": f"Bearer {ROOT_TOKEN}"}
-        series = re.findall(rf"^{name}(\S*) (\S+)$", http.get("/metrics").body.decode(), re.MULTILINE)
-    return sum(float(value) for labels, value in series if label in labels)
-
-
-def cost(node: RaftNode) -> tuple[float, int]:
-    """Returns the numbers of requests and of log entries so far."""
-    return metric(node, "raft_http_requests_total", "/api/"), node.status()["commit_index"]
+def cost(node: RaftNode) -> tuple[float, float]:
+    """Returns the numbers of requests and of writes so far."""
+    return metric(node, "raft_http_requests_total", "/api/"), committed_writes(node)
 
 
 def connect(node: RaftNode) -> RaftClient:

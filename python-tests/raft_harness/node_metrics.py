@@ -1,0 +1,23 @@
+"""Reads the metrics of an embedded node."""
+
+import contextlib
+import re
+
+from raft_py import RaftNode
+
+from raft_harness import Http
+
+ROOT_TOKEN = "r" * 32
+
+
+def metric(node: RaftNode, name: str, label: str = "") -> float:
+    """Adds up the series whose labels contain a text. A node with tokens must accept `ROOT_TOKEN`."""
+    with contextlib.closing(Http("127.0.0.1", node.port)) as http:
+        http.headers = {"Authorization": f"Bearer {ROOT_TOKEN}"}
+        series = re.findall(rf"^{name}(\S*) (\S+)$", http.get("/metrics").body.decode(), re.MULTILINE)
+    return sum(float(value) for labels, value in series if label in labels)
+
+
+def committed_writes(node: RaftNode) -> float:
+    """Counts the writes of clients. The commit index would also count the leader's timed lease ticks."""
+    return metric(node, "raft_proposals_total", "committed")
