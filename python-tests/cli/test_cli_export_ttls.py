@@ -82,8 +82,7 @@ def test_a_binary_key_that_moves_to_another_lease_is_exported(client_cli: Cli) -
 @pytest.mark.full
 def test_deleted_keys_need_no_request_each(client_cli: Cli) -> None:
     def requests() -> float:
-        lines = client_cli.node.http.get("/metrics").body.decode().splitlines()
-        return sum(float(line.split()[-1]) for line in lines if line.startswith("raft_http_requests_total"))
+        return client_cli.node.http.metric_sum("raft_http_requests_total")
 
     records = [{"key": f"k/{n}", "value": n, "ttl_ms": HOUR * 1000} for n in range(1100)]
     client_cli.ok("import", "-", stdin=json.dumps(records))

@@ -143,9 +143,7 @@ class Node:
 
     def metrics(self) -> dict[str, float]:
         """Its metrics, keyed by name and labels in the exposition format."""
-        lines = self.http.get("/metrics").body.decode().splitlines()
-        pairs = (line.rsplit(" ", 1) for line in lines if line and not line.startswith("#"))
-        return {name: float(value) for name, value in pairs}
+        return self.http.metrics()
 
     def wait_written(self, timeout: float = TIMEOUT) -> None:
         """Waits until its disk has no pending write."""

@@ -103,6 +103,21 @@ class Http:
     def get(self, path: str, timeout: float | None = None) -> Response:
         return self.request("GET", path, timeout=timeout)
 
+    def metrics(self) -> dict[str, float]:
+        """The node's metrics, keyed by name and labels in the exposition format."""
+        lines = self.get("/metrics").body.decode().splitlines()
+        pairs = (line.rsplit(" ", 1) for line in lines if line and not line.startswith("#"))
+        return {name: float(value) for name, value in pairs}
+
+    def metric_sum(self, name: str, label: str = "") -> float:
+        """Adds up the series of a metric whose labels contain a text."""
+        total = 0.0
+        for series, value in self.metrics().items():
+            series_name, _, labels = series.partition("{")
+            if series_name == name and label in labels:
+                total += value
+        return total
+
     def post(
         self,
         path: str,

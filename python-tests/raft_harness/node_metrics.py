@@ -1,7 +1,6 @@
 """Reads the metrics of an embedded node."""
 
 import contextlib
-import re
 
 from raft_py import RaftNode
 
@@ -11,11 +10,10 @@ ROOT_TOKEN = "r" * 32
 
 
 def metric(node: RaftNode, name: str, label: str = "") -> float:
-    """Adds up the series whose labels contain a text. A node with tokens must accept `ROOT_TOKEN`."""
+    """As `Http.metric_sum`. A node with tokens must accept `ROOT_TOKEN`."""
     with contextlib.closing(Http("127.0.0.1", node.port)) as http:
         http.headers = {"Authorization": f"Bearer {ROOT_TOKEN}"}
-        series = re.findall(rf"^{name}(\S*) (\S+)$", http.get("/metrics").body.decode(), re.MULTILINE)
-    return sum(float(value) for labels, value in series if label in labels)
+        return http.metric_sum(name, label)
 
 
 def committed_writes(node: RaftNode) -> float:
