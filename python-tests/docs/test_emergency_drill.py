@@ -29,7 +29,7 @@ BACKUPS = "operations/backup-and-recovery.md"
 MEMBERSHIP = "operations/membership.md"
 UPGRADES = "operations/upgrades.md"
 OBJECTS = "libraries/python-objects.md"
-REFERENCE = "reference/objects.md"
+REPAIRS = "operations/objects.md"
 
 APPLICATION = """
 import json
@@ -239,7 +239,7 @@ def repair_a_replica(site: Site) -> None:
     compare = f"raft-server {advised}".replace("NAME", "prices").replace("NODE", right.name)
     table = eventually(lambda: site.run(compare.replace("OTHER", wrong.name)), "it compares", interval=1)
     assert table.splitlines()[1].split() == ['["of"][7]', "100", "99"]
-    repair = manual(REFERENCE, "raft-server client repair-object NAME --from NODE")
+    repair = manual(REPAIRS, "raft-server client repair-object NAME --from NODE")
     site.run(repair.replace("NAME", "prices").replace("NODE", right.name))
     assert [query(host, "get") for host in site.hosts] == [100] * 3
     eventually(lambda: "copies_differ" not in site.problems(), "the report ends", interval=0.2)
