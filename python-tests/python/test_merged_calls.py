@@ -8,6 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 from raft_harness import TIMEOUT, eventually
@@ -22,6 +23,7 @@ from raft_py import (
     latest,
     replicated,
 )
+from raft_py._kv.handle import _SharedEntry
 from raft_py.batteries import ReplCounter
 from raft_py.database import Database
 from raft_py.testing import RaftCluster
@@ -109,6 +111,65 @@ def test_calls_share_entries_and_keep_their_order_and_outcomes(caller: tuple[Any
     assert [lines[number - 1] for number in numbers] == sorted(lines) == list(range(600))
     # A client sends entries over several connections, so they can overtake each other.
     assert isinstance(store, RaftClient) or lines == list(range(600))
+
+
+def test_most_calls_of_an_entry_skip_the_lower_layers(monkeypatch: pytest.MonkeyPatch) -> None:
+    with solo(state_machine=(journal := Journal())) as node:
+        await_merging(node, journal.write)
+        monkeypatch.setattr(node._backend, "commit", commit := Mock(wraps=node._backend.commit))
+        assert call_all(journal.write, range(600)) == list(range(1, 601))
+        assert commit.call_count == 4, "the first call goes alone, and one opens each entry"
+        commit.reset_mock()
+        gc.collect()
+        assert not [it for it in gc.get_objects() if type(it) is _SharedEntry and it.index]
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("last", ["returned", "declared", "undeclared", "cancelled", "cancelled later"])
+def test_calls_wait_for_the_local_replica_whatever_becomes_of_the_last(
+    last: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def apply_late(batch: Any) -> Any:
+        may_finish.wait(TIMEOUT)
+        return apply(batch)
+
+    async def write(line: Any) -> bool:
+        await call_async(journal.write, line)
+        return line in journal.lines
+
+    async def main() -> None:
+        calls = [asyncio.create_task(write(line)) for line in (*range(20), last)]
+        for _ in range(1 + (last == "cancelled later")):
+            await asyncio.sleep(0)
+        if last.startswith("cancelled"):
+            calls[-1].cancel()
+        await asyncio.to_thread(eventually, lambda: 19 in leading.lines, "the leader applies the calls")
+        done, _ = await asyncio.wait(calls[:20], timeout=0.2)
+        calls.pop(2).cancel()  # It may have started the query that the others share.
+        may_finish.set()
+        assert not done
+        assert (await asyncio.gather(*calls, return_exceptions=True))[:19] == [True] * 19
+
+    with RaftCluster(Journal, request_timeout=TIMEOUT) as cluster:
+        leading, journal, _ = cluster.state_machines
+        make_leader(cluster[1], cluster[0].node_id)
+        await_merging(cluster[1], journal.write)
+        backend: Any = cluster[1]._backend
+        apply = backend.hosts[0].apply
+        monkeypatch.setattr(backend.hosts[0], "apply", apply_late)
+        monkeypatch.setattr(backend, "await_barrier", barrier := Mock(wraps=backend.await_barrier))
+        asyncio.run(main())
+        assert barrier.call_count == last.endswith("declared")
+
+
+@pytest.mark.full
+def test_an_overloaded_entry_is_sent_again() -> None:
+    with solo(state_machine=(journal := Journal()), max_requests=2) as node:
+        await_merging(node, journal.write)
+        threading.Timer(0.2, may_finish.set).start()
+        results = call_all(journal.write, ["slow", *range(300)])
+        assert [journal.lines[position - 1] for position in results] == ["slow", *range(300)]
+        assert len(journal.lines) == 301
 
 
 @pytest.mark.full
@@ -289,6 +350,7 @@ def test_closing_a_client_ends_its_merged_calls() -> None:
         errors = await asyncio.gather(*calls, return_exceptions=True)
         assert all(isinstance(error, RaftError) for error in errors)
         assert errors[1].maybe_happened
+        assert errors[2].maybe_happened
 
     with solo(state_machine=Journal()) as node:
         client = RaftClient([node.address], state_machine=(journal := Journal()), timeout=TIMEOUT)
