@@ -118,7 +118,9 @@ def class_blocks(cls: type, exported: list[Any]) -> Iterator[str]:
     # Users cannot call a constructor that takes private types.
     if inspect.isfunction(constructor) and not PRIVATE_NAME.search(str(constructor.__annotations__)):
         yield signature(cls.__name__, constructor)
-        yield from docstring(constructor.__doc__)
+        original = first_owner(cls, "__init__", exported)
+        is_repeated = original is not cls and constructor.__doc__
+        yield from docstring(f"As {link(original)}." if is_repeated else constructor.__doc__)
     if protocols := [f"`{syntax}`" for name, syntax in PROTOCOLS.items() if members.get(name)]:
         yield f"Supports {', '.join(protocols)}."
     fields = {
@@ -129,14 +131,39 @@ def class_blocks(cls: type, exported: list[Any]) -> Iterator[str]:
     }
     if fields and "Attributes:" not in (cls.__doc__ or ""):
         yield from ["**Keys:**" if issubclass(cls, dict) else "**Attributes:**", "\n".join(fields.values())]
+    yield from all_member_blocks(cls, members, exported)
+
+
+def all_member_blocks(cls: type, members: dict[str, Any], exported: list[Any]) -> Iterator[str]:
     public = sorted(name for name in members if not name.startswith("_"))
     if shared := [name for name in public if is_client_method(cls, name)]:
         kind = "coroutines" if cls.__name__.startswith("Async") else "methods"
         links = ",\n".join(f"[`{name}`](#raftclient{name})" for name in shared)
         yield f"These {kind} have the same parameters and results as in `RaftClient`:\n{links}."
-    for name in public:
-        if name not in shared:
-            yield from member_blocks(cls, name)
+    originals = {name: first_owner(cls, name, exported) for name in public if name not in shared}
+    repeated = [
+        name for name, it in originals.items() if it is not cls and isinstance(members[name], property)
+    ]
+    for original in dict.fromkeys(originals[name] for name in repeated):
+        yield f"These attributes are as in {link(original)}:"
+        yield "\n".join(f"- `{declaration(cls, name)}`" for name in repeated if originals[name] is original)
+    for name, original in originals.items():
+        if name not in repeated:
+            yield from member_blocks(cls, name, original)
+
+
+def link(cls: type) -> str:
+    return f"[`{cls.__name__}`](#{cls.__name__.lower()})"
+
+
+def first_owner(cls: type, name: str, exported: list[Any]) -> type:
+    """The class whose section describes this member, which several may inherit from a private base."""
+    if cls.__name__ in LISTED_FIRST:
+        return cls
+    member = inspect.getattr_static(cls, name)
+    classes = filter(inspect.isclass, exported)
+    sharing = [it for it in classes if inspect.getattr_static(it, name, None) is member]
+    return min(sharing, key=lambda it: (it.__name__.startswith("Async"), len(it.__name__), it.__name__))
 
 
 def is_client_method(cls: type, name: str) -> bool:
@@ -151,16 +178,22 @@ def is_client_method(cls: type, name: str) -> bool:
     )
 
 
-def member_blocks(cls: type, name: str) -> Iterator[str]:
+def declaration(cls: type, name: str) -> str:
+    """The name and type of a property."""
+    annotation = getattr(getattr(cls, name).fget, "__annotations__", {}).get("return", "Any")
+    return f"{name}: {annotation}"
+
+
+def member_blocks(cls: type, name: str, original: type) -> Iterator[str]:
     member = getattr(cls, name)
-    if isinstance(member, property):
-        annotation = getattr(member.fget, "__annotations__", {}).get("return", "Any")
-        declaration = f"```py\n{name}: {annotation}\n```"
-    elif callable(member):
-        declaration = signature(name, member)
-    else:
+    if not isinstance(member, property) and not callable(member):
         return
-    yield from [f"#### {cls.__name__}.{name}", declaration, *docstring(inspect.getdoc(member))]
+    yield f"#### {cls.__name__}.{name}"
+    yield f"```py\n{declaration(cls, name)}\n```" if isinstance(member, property) else signature(name, member)
+    if original is cls:
+        yield from docstring(inspect.getdoc(member))
+    else:
+        yield f"As `{original.__name__}.{name}`."
 
 
 def page() -> Iterator[str]:
