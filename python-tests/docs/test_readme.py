@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 from raft_harness.c_toolchain import require_tools
-from raft_harness.doc_runner import Session, block_with, check, command_with, sessions
+from raft_harness.doc_runner import Session, block_with, blocks, check, command_with, sessions
 from raft_harness.namespaces import unavailable_reason
 from raft_harness.process import REPOSITORY
 
@@ -66,12 +66,12 @@ def test_two_of_three_replicas_continue(tmp_path: Path) -> None:
     check(session, tmp_path)
 
 
-def test_the_first_screen_installs_runs_and_tests() -> None:
-    block = block_with(README, "pip install .")
-    assert block.start + len(block.lines) < 25
-    assert command_with(README, "cargo run") == "cargo run --release -- cluster"
-    assert command_with(README, "./test") == "./test"
-    assert block == block_with(README, "cargo run") == block_with(README, "./test")
+def test_the_first_screen_runs_a_cluster_and_the_tests() -> None:
+    cluster, tests, *_ = blocks(README)
+    assert cluster.lines == ["cargo run --release -- cluster"]
+    assert tests.lines == ["./test"]
+    assert tests.start < 20
+    assert block_with(README, "pip install .").start < 35
 
 
 def test_the_test_command_is_executable() -> None:
