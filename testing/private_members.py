@@ -20,6 +20,7 @@ PUBLIC_MODULES = {
     "limits.py": "_adapters",
     "recipes.py": "_recipes",
     "database.py": "_sql",
+    "testing.py": "_node",
 }
 
 

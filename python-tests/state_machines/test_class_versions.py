@@ -145,6 +145,6 @@ def test_versions_on_simulated_clusters() -> None:
 
 
 def test_a_new_method_needs_a_version() -> None:
-    with pytest.raises(ConfigError, match="Till has a method with since=2: give the class version = 2"):
+    with pytest.raises(ConfigError, match=r"Till has a method with since=2, .*: give the class version = 2"):
         solo(state_machine=type("Till", (Added,), {"version": 1})())
     solo(state_machine=Added())

@@ -43,7 +43,12 @@ _NO_STAMP_BEFORE_VERSION_10 = (
 
 
 def now() -> datetime:
-    """Returns the command's timestamp in UTC. It does not advance during the command."""
+    """Returns the command's timestamp in UTC. It does not advance during the command.
+
+    It is the caller's time, or for a `Database` the leader's. So of two concurrent calls, the later in the
+    log can have the earlier time, also after a timer has run. If that matters, test the state as well as
+    the time, or keep `self.time = max(self.time, now())`.
+    """
     return _stamp().now()
 
 

@@ -12,7 +12,7 @@ import contextlib
 import math
 import sys
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Hashable
 from functools import partial
 from importlib import import_module
 from types import BuiltinFunctionType
@@ -25,6 +25,10 @@ from raft_py._platform import now
 _IsWanted = Callable[[], bool]
 # Seconds between a waiting call's checks that it is still wanted, and that its node or client is still open.
 _CHECK_INTERVAL = 0.25
+# Seconds between the checks of a condition that another thread changes.
+_POLL_INTERVAL = 0.02
+# Seconds after which such checks end, because their greenlets may no longer wait.
+_POLL_DURATION = 10.0
 # The calls that end with their caller's wait. All others complete: a time limit that passes during a
 # computation fires at the next switch, which is often in a cleanup, such as the release of a lock.
 _CANCELLABLE = ("watch", "wait_for_changes", "wait_for_jobs", "grant")
@@ -94,6 +98,8 @@ class _Inbox:
         # The keys of both are the calls' events.
         self._waiting: dict[Any, _Call] = {}
         self._arrived: dict[Any, Any] = {}
+        self._polls: dict[Hashable, Any] = {}
+        """The event for each condition that greenlets wait for."""
 
     def belongs_to(self, hub: object) -> bool:
         """Whether it serves this hub in this process."""
@@ -106,6 +112,21 @@ class _Inbox:
     def sleep(self, seconds: float) -> None:
         """Lets the other greenlets run for so long."""
         self._library.new_event().wait(seconds)
+
+    def poll(self, key: Hashable, is_met: Callable[[], bool], seconds: float) -> None:
+        """Implements `poll`."""
+        if (ended := self._polls.get(key)) is None:
+            ended = self._polls[key] = self._library.new_event()
+            self._library.spawn(partial(self._poll_for_all, key, is_met))
+        ended.wait(seconds)
+
+    def _poll_for_all(self, key: Hashable, is_met: Callable[[], bool]) -> None:
+        try:
+            end = now() + _POLL_DURATION
+            while not is_met() and now() < end:
+                self.sleep(_POLL_INTERVAL)
+        finally:
+            self._polls.pop(key).set()
 
     def call(
         self,
@@ -220,6 +241,15 @@ def sleep(seconds: float) -> None:
         time.sleep(seconds)
     else:
         inbox.sleep(seconds)
+
+
+def poll(key: Hashable, is_met: Callable[[], bool], seconds: float) -> None:
+    """Yields until another thread has made a condition true, which cannot wake a greenlet. One greenlet
+    checks it for all that give the same key. This may return earlier."""
+    if (inbox := _inbox()) is None:
+        time.sleep(min(seconds, _POLL_INTERVAL))
+    else:
+        inbox.poll(key, is_met, seconds)
 
 
 def call_yielding(

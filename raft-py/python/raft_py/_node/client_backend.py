@@ -56,6 +56,12 @@ class ClientBackend(Backend):
             self.native.close()
             self._handle.close()
 
+    def crash(self) -> None:
+        """Closes all connections, and leaves the leases to expire."""
+        self._is_closed = True
+        self.native.crash()
+        self._handle.close()
+
     async def close_async(self) -> None:
         """As `close`, but also waits for the cleanups of cancelled calls."""
         loop = asyncio.get_running_loop()

@@ -49,6 +49,10 @@ class NodeBackend(Backend):
         """Implements `RaftNode.stop`."""
         raise NotImplementedError
 
+    def crash(self) -> None:
+        """Implements `RaftCluster.crash`."""
+        raise NotImplementedError
+
     @property
     def is_running(self) -> bool:
         """Whether it was started in this process, and has not stopped."""

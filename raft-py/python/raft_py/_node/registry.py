@@ -123,10 +123,11 @@ class _NodeRegistry:
             name = f"{used.node_id} at {node.config.settings.address}"
             try:
                 # The destructor of the native node stops it, and waits for its threads.
-                self.remove(node)
-                node = None
-                if reference() is not None:
-                    gc.collect()
+                with node.timers.paused():
+                    self.remove(node)
+                    node = None
+                    if reference() is not None:
+                        gc.collect()
             finally:
                 node = reference()
                 if node is not None and node.is_running:

@@ -11,10 +11,9 @@ from raft_py._errors import ConfigError
 from raft_py._objects.class_traits import traits_of
 from raft_py._objects.machine_protocol import has_method, setting
 from raft_py._objects.method_dispatcher import MethodDispatcher
-from raft_py._objects.replicated import (
-    MUST_BE_SYNCHRONOUS,
+from raft_py._objects.replicated import MUST_BE_SYNCHRONOUS, is_async_or_generator
+from raft_py._objects.replicated_members import (
     find_misnamed_method,
-    is_async_or_generator,
     is_replicated,
     newest_method_version,
     signature_of,
@@ -98,7 +97,10 @@ def name_and_version(parts: Mapping[str, Any], on: str | None) -> tuple[str, int
     version: int = max(setting(part, "version") or 1 for part in parts.values())
     since = max(map(newest_method_version, parts.values()))
     if since > version:
-        raise ConfigError(f"{name} has a method with since={since}: give the class version = {since}")
+        raise ConfigError(
+            f"{name} has a method with since={since}, or a parameter added in that version: give the class "
+            f"version = {since}"
+        )
     if version > 1 >= since and not any(has_method(part, "run_version") for part in parts.values()):
         raise ConfigError(
             f"{name} has version {version}, and no method run_version(self, version): the node calls it to "

@@ -15,7 +15,7 @@ from raft_py._objects.folds import FOLD_LEVEL
 from raft_py._objects.graph_types import GRAPH_LEVEL
 from raft_py._objects.machine_host import MachineFailure, MachineHost
 from raft_py._objects.machine_protocol import has_method
-from raft_py._objects.replicated import parts_of, signature_of
+from raft_py._objects.replicated_members import parts_of, signature_of
 
 # A saved mark has the highest of these cluster versions that the state has reached.
 _SAVED_LEVELS = (FOLD_LEVEL, GRAPH_LEVEL)
@@ -168,6 +168,7 @@ class OnDiskHost(MachineHost):
                 raise self._stop(f"run_version({self.running})", error) from error
             finally:
                 self._check_files()
+            self.changed.notify()
 
     def _switch_version(self) -> None:
         if has_method(self.machine, "run_version"):

@@ -12,7 +12,8 @@ from raft_py._errors import ConfigError
 from raft_py._objects.class_checks import OBJECT_NAME
 from raft_py._objects.machine_host import MachineHost
 from raft_py._objects.on_disk import create_host
-from raft_py._objects.replicated import guard_attributes, parts_of, take_from_clients
+from raft_py._objects.replicated import guard_attributes, take_from_clients
+from raft_py._objects.replicated_members import parts_of
 
 _NO_STORE = (
     "a replicated object cannot use its node's store: each applies the log independently, so the replicas "

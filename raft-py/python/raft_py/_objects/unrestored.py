@@ -9,7 +9,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
 from raft_py._objects.execution_context import context
-from raft_py._objects.replicated import parts_of
+from raft_py._objects.replicated_members import parts_of
 
 if TYPE_CHECKING:
     from raft_py._objects.machine_host import MachineHost

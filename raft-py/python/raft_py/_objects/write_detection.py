@@ -14,7 +14,7 @@ from collections.abc import Iterator
 from types import FunctionType
 from typing import Any
 
-from raft_py._objects.replicated import signature_of
+from raft_py._objects.replicated_members import signature_of
 
 
 def is_known_to_write(kind: type, name: str) -> bool:
