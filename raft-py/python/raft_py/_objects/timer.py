@@ -85,7 +85,7 @@ class Timer:
             at = getattr(type(part), at.__name__)  # A subclass may override it.
         due = at(part)
         if due is not None and not (isinstance(due, datetime) and due.utcoffset() is not None):
-            kind = "a naive datetime" if isinstance(due, datetime) else f"a {type(due).__name__}"
+            kind = "a naive datetime" if isinstance(due, datetime) else f"the type {type(due).__name__}"
             raise TypeError(
                 f"`at` of {self._method}() returned {kind}: return a datetime with a time zone, or None"
             )
