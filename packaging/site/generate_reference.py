@@ -31,7 +31,7 @@ def main() -> None:
     pages = {
         "cli.md": cli_reference.cli_page(root),
         "settings.md": cli_reference.settings_page(root),
-        "python.md": python_reference.page(),
+        "python.md": python_reference.page(cli_reference.plain_settings(root)),
     }
     differences: list[str] = []
     for name, (title, *blocks) in pages.items():

@@ -196,7 +196,19 @@ def member_blocks(cls: type, name: str, original: type) -> Iterator[str]:
         yield f"As `{original.__name__}.{name}`."
 
 
-def page() -> Iterator[str]:
+def with_setting_links(block: str, settings: set[str]) -> Iterator[str]:
+    """Replaces those of `RaftNode`'s arguments that the settings reference describes with links to it."""
+    items = re.findall(r"^(- `(\w+)`: .*(?:\n .*)*)", block, re.MULTILINE)
+    linked = [name for _, name in items if name.replace("_", "-") in settings]
+    if not linked:
+        yield block
+        return
+    yield "\n".join(item for item, name in items if name not in linked)
+    links = ",\n".join(f"[`{name}`](settings.md#{name.replace('_', '-')})" for name in linked)
+    yield f"The other arguments are these settings:\n{links}."
+
+
+def page(settings: set[str]) -> Iterator[str]:
     yield from ["# Python API reference", INTRODUCTION]
     modules = list(map(importlib.import_module, MODULES))
     aliases = {name: (source, text) for name, source, text in assignments(statements("raft_py._types"))}
@@ -211,6 +223,9 @@ def page() -> Iterator[str]:
             if name in aliases:
                 source, text = aliases[name]
                 yield from [f"```py\n{source}\n```", text]
+            elif name == "RaftNode":
+                for block in class_blocks(item, list(exported.values())):
+                    yield from with_setting_links(block, settings)
             elif inspect.isclass(item):
                 yield from class_blocks(item, list(exported.values()))
             else:
