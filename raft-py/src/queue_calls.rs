@@ -199,7 +199,7 @@ impl QueueCall {
                 Some(then) => parse_transaction(&Bytes::from(then.0))?,
                 None => Transaction::new(Vec::new(), Vec::new(), Vec::new()),
             };
-            let (is_done, next) = job.ack_with(then, claim_next).await?;
+            let (is_done, next) = job.ack_and_claim(then, None, claim_next).await?;
             Ok((is_done, Job::undelivered(next, &warnings), warnings.take_failed_ids()))
         })
     }

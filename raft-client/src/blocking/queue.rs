@@ -10,7 +10,7 @@ use tokio::time::timeout;
 
 use super::lock::wait_for_background;
 use super::{Call, Failure, FailureCode, Value};
-use crate::queue::{self, FailedJob, PreparedPut, PutOptions, QueueCounts};
+use crate::queue::{self, FailedJob, JobInfo, PreparedPut, PutOptions, QueueCounts};
 use crate::store::{Compare, IntoValue, Op};
 
 /// A blocking [`queue::Queue`]. Clones are cheap, and threads may share one.
@@ -54,10 +54,16 @@ impl Queue {
         fn wait(timeout: Duration) -> u64;
         fn get(timeout: Duration) -> Option<Value>;
         fn cancel(id: &str) -> bool;
+        fn cancel_running(id: &str) -> bool;
+        fn job(id: &str) -> Option<JobInfo>;
+        fn wait_for_job(id: &str, timeout: Duration) -> Option<JobInfo>;
+        fn result(id: &str, timeout: Duration) -> Value;
         fn counts() -> QueueCounts;
         fn failed() -> Vec<FailedJob>;
         fn retry_failed(id: &str) -> bool;
         fn discard_failed(id: &str) -> bool;
+        fn retry_all_failed() -> u64;
+        fn discard_all_failed() -> u64;
     }
 
     /// As [`queue::Queue::claim`].
@@ -186,9 +192,24 @@ impl Job {
         })
     }
 
+    /// As [`queue::Job::report`].
+    pub fn report(&self, progress: impl IntoValue) -> Result<bool, Failure> {
+        self.waiter.wait(Call::default(), self.job.report(progress))
+    }
+
     /// As [`queue::Job::ack`].
     pub fn ack(&self, then: impl IntoIterator<Item = Op>) -> Result<bool, Failure> {
         self.waiter.wait(Call::default(), self.job.ack(then))
+    }
+
+    /// As [`queue::Job::ack_with`].
+    pub fn ack_with(
+        &self,
+        then: impl IntoIterator<Item = Op>,
+        result: impl IntoValue,
+        keep: Duration,
+    ) -> Result<bool, Failure> {
+        self.waiter.wait(Call::default(), self.job.ack_with(then, result, keep))
     }
 
     /// As [`queue::Job::release`].

@@ -27,15 +27,19 @@ pub struct FailedJob {
     pub error: Option<String>,
 }
 
+/// Returns the text of a failed job's key in [`ERRORS`], unless that is stale.
+pub(super) fn error_of(job: &KeyValue, error: Option<KeyValue>) -> Option<String> {
+    error.filter(|error| error.revision == job.revision)?.decode().ok()
+}
+
 impl Queue {
     /// Returns the failed jobs.
     pub async fn failed(&self) -> Result<Vec<FailedJob>, Failure> {
         let jobs = self.list_failed().await?;
         let mut errors = BTreeMap::from_iter(self.list(ERRORS).await?);
         let with_error = |(id, entry): (String, KeyValue)| {
-            // See `ERRORS` for stale ones.
-            let error = errors.remove(&id).filter(|error| error.revision == entry.revision);
-            FailedJob { id, entry, error: error.and_then(|error| error.decode().ok()) }
+            let error = error_of(&entry, errors.remove(&id));
+            FailedJob { id, entry, error }
         };
         let jobs = jobs.into_iter().map(with_error).collect();
         // The caller only wants to read, so a failure of this cleanup is ignored.
@@ -52,6 +56,16 @@ impl Queue {
     /// Deletes a failed job. Returns false if there is none with this ID.
     pub async fn discard_failed(&self, id: &str) -> Result<bool, Failure> {
         Ok(self.resolve_failed(vec![(id.to_owned(), None)], false).await? > 0)
+    }
+
+    /// Retries all failed jobs, and returns their number.
+    pub async fn retry_all_failed(&self) -> Result<u64, Failure> {
+        self.resolve_all_failed(true).await
+    }
+
+    /// Deletes all failed jobs, and returns their number.
+    pub async fn discard_all_failed(&self) -> Result<u64, Failure> {
+        self.resolve_all_failed(false).await
     }
 
     /// Reads the keys in a folder, with the rest of their names.

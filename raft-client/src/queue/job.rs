@@ -23,7 +23,10 @@ use super::wait::deadline_after;
 use super::write::{Detached, Outcome, QueueWrite, TakenJob};
 use super::{Queue, RETRY_DELAY};
 use crate::lock::Lease;
-use crate::store::{Compare, Op, Txn, Value};
+use crate::store::{Compare, IntoValue, Op, Txn, Value, validated};
+
+/// For how long the bindings keep a job's result by default: one day.
+pub const DEFAULT_KEEP: Duration = Duration::from_hours(24);
 
 /// A job that this consumer has claimed. A background thread renews the claim, so the job may run for any
 /// time. Dropping it releases it in the background, which counts as a failed attempt.
@@ -47,7 +50,7 @@ impl Job {
         let age = now().saturating_sub(sent);
         let lease = job.lease.ok_or_else(lacks_lease);
         let lease = lease.and_then(|lease| Lease::adopt(&queue.store, lease, queue.options().ttl, age));
-        let delivery = Arc::new(Delivery { queue: queue.clone(), job });
+        let delivery = Arc::new(Delivery::new(queue, job));
         let undo = |_: &Failure| drop(begin_release(&delivery, None, Release::Uncounted { delay: None }));
         let lease = lease.inspect_err(undo)?;
         Ok(Job {
@@ -107,7 +110,7 @@ impl Job {
     }
 
     /// Whether this consumer certainly has the job at this moment. It becomes false before the claim can
-    /// expire, and within about a second if its key is deleted.
+    /// expire, and within about a second if the job is cancelled.
     #[must_use]
     pub fn is_held(&self) -> bool {
         !self.remaining().is_zero()
@@ -129,6 +132,21 @@ impl Job {
         Failure::new(FailureCode::LeaseNotFound, message)
     }
 
+    /// Sets the progress that [`Queue::job`] shows until this attempt ends. Each call is a write. Returns false,
+    /// and changes nothing, if this consumer no longer has the job.
+    pub async fn report(&self, progress: impl IntoValue) -> Result<bool, Failure> {
+        let progress = validated(progress)?;
+        self.check_process()?;
+        if self.has_ended() {
+            return Ok(false);
+        }
+        let is_held = self.delivery.report(progress).await?;
+        if !is_held {
+            self.registration.state.lose();
+        }
+        Ok(is_held)
+    }
+
     /// Removes the job from the queue, and runs the operations `then` in the same transaction, so that they
     /// take effect exactly once. Returns false, and changes nothing, if the claim was lost.
     ///
@@ -136,11 +154,33 @@ impl Job {
     /// It retries through an outage for the queue's TTL. After an error, the job can still be acknowledged or
     /// released. `BadRequest` if it already was.
     pub async fn ack(&self, then: impl IntoIterator<Item = Op>) -> Result<bool, Failure> {
+        self.ack_from_source(then, None).await
+    }
+
+    /// As [`Job::ack`], but also stores a result for [`Queue::result`]. It expires after `keep`, which is from
+    /// 1 ms to 10 years.
+    ///
+    /// # Errors
+    /// `TooLarge` if the result exceeds the limit for a value, or the store has no space for it.
+    pub async fn ack_with(
+        &self,
+        then: impl IntoIterator<Item = Op>,
+        result: impl IntoValue,
+        keep: Duration,
+    ) -> Result<bool, Failure> {
+        self.ack_from_source(then, Some((validated(result)?, keep))).await
+    }
+
+    async fn ack_from_source(
+        &self,
+        then: impl IntoIterator<Item = Op>,
+        result: Option<(Value, Duration)>,
+    ) -> Result<bool, Failure> {
         let then = then.into_iter().fold(Txn::new(), Txn::then).into_transaction()?;
         self.check_process()?;
         let source = self.source.upgrade();
         let claim_next = source.as_ref().map_or(0, |source| source.wanted());
-        let (is_done, next) = self.ack_with(then, claim_next).await?;
+        let (is_done, next) = self.ack_and_claim(then, result, claim_next).await?;
         if let Some(source) = source {
             source.add(next);
         }
@@ -226,11 +266,12 @@ impl Job {
         operation_json(&self.delivery.postpone(None, DueKey::Omitted)).expect("it has only keys and numbers")
     }
 
-    /// As [`Job::ack`], with the operations of a transaction's first branch. The same write claims up to
-    /// `claim_next` further jobs, from cluster version 10 on.
-    pub async fn ack_with(
+    /// As [`Job::ack`], with the operations of a transaction's first branch, and optionally a result with the
+    /// time to keep it. The same write claims up to `claim_next` further jobs, from cluster version 10 on.
+    pub async fn ack_and_claim(
         &self,
-        mut then: Transaction,
+        then: Transaction,
+        result: Option<(Value, Duration)>,
         claim_next: u32,
     ) -> Result<(bool, Vec<Job>), Failure> {
         self.check_process()?;
@@ -238,10 +279,7 @@ impl Job {
             let message = format!("{self} was already acknowledged or released: call ack() only once");
             return Err(Failure::bad_request(message));
         }
-        let root = then.blocks.first_mut().ok_or_else(|| Failure::bad_request("the transaction is empty"))?;
-        root.conditions = vec![self.delivery.guard()];
-        root.then.splice(..0, self.delivery.removal());
-        root.otherwise.clear();
+        let then = self.delivery.acknowledgement(then, result)?;
         let queue = &self.delivery.queue;
         if claim_next == 0 {
             let outcome = acknowledge_within_ttl(queue, &then).await?;
@@ -321,7 +359,7 @@ fn begin_release(
     let own = Arc::clone(delivery);
     delivery.queue.detach(|_, caller| async move {
         // The write is conditional, so it can be repeated whatever its outcome.
-        repeat_in_outage(&caller, |_| true, || own.release(&release)).await?;
+        repeat_in_outage(&caller, |_| true, || async { own.release(&release).await.map(drop) }).await?;
         if let Some(lease) = lease {
             lease.registration().forget();
         }

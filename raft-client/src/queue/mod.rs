@@ -17,14 +17,18 @@
 //! # }
 //! ```
 
+mod cancel;
 mod claim;
 mod failed;
+mod info;
 mod job;
 mod jobs;
 mod put;
+mod remote_claim;
 mod removed;
 mod settle;
 mod transactions;
+mod unique;
 mod version_9;
 mod wait;
 mod write;
@@ -33,23 +37,22 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use raft_common::api::job_queue::DELAYED;
 use raft_common::failure::{Failure, FailureCode};
 use raft_common::job_waits::QueueWaits;
-use raft_core::kv::job_keys::{ATTEMPTS, CLAIMS, DUE, ITEMS, MAX_NAME_LEN, is_job_id, job_id};
-use raft_core::kv::{Condition, Operand, OperationResult};
+use raft_core::kv::job_keys::{MAX_NAME_LEN, is_job_id, job_id};
 use serde::Deserialize;
 
 use crate::client::backend::responses;
 use crate::client::encoded;
 use crate::store::{Consistency, Store, is_unsupported, millis};
 pub use failed::FailedJob;
-pub use job::Job;
+pub use info::{JobInfo, JobState};
+pub use job::{DEFAULT_KEEP, Job};
 pub use jobs::Jobs;
 pub use put::{PreparedPut, PutOptions};
-use transactions::{JobKeys, delay_of, equals, first_match, text};
+use transactions::{JobKeys, delay_of};
 #[doc(hidden)]
-pub use {removed::RemovedJob, settle::Settlement};
+pub use {remote_claim::RemoteClaim, removed::RemovedJob, settle::Settlement};
 
 const LOG_TARGET: &str = "raft_node::queue";
 /// The pause before a request is repeated in an outage.
@@ -200,20 +203,6 @@ impl Queue {
         Queue { store: self.store.with_timeout(timeout), shared: Arc::clone(&self.shared) }
     }
 
-    /// Removes a waiting or delayed job. Returns false if it is running, has failed or is gone.
-    pub async fn cancel(&self, id: &str) -> Result<bool, Failure> {
-        self.check()?;
-        let id = parse_id(id)?;
-        let keys = self.keys(&id);
-        let is_delayed = equals(keys.of(CLAIMS), Operand::Value(text(DELAYED)));
-        let branches = [Condition::absent(keys.of(CLAIMS)), is_delayed].map(|is_free| {
-            (vec![Condition::present(keys.of(ITEMS)), is_free], keys.delete([CLAIMS, ITEMS, ATTEMPTS, DUE]))
-        });
-        let (result, _) = self.transact(&first_match(branches), None).await?;
-        self.waits().record(0);
-        Ok(result.results.iter().any(|result| matches!(result, OperationResult::Deleted { .. })))
-    }
-
     /// Counts the jobs in each state.
     pub async fn counts(&self) -> Result<QueueCounts, Failure> {
         self.check()?;
@@ -237,8 +226,12 @@ impl Queue {
     }
 
     /// Validates the name and the options.
-    fn check(&self) -> Result<(), Failure> {
+    #[doc(hidden)]
+    pub fn check(&self) -> Result<(), Failure> {
         let length = self.name().len();
+        if length == 0 {
+            return Err(Failure::bad_request("the queue's name is empty: pass a name such as \"mail\""));
+        }
         if length > MAX_NAME_LEN {
             let message = format!("the queue's name has {length} bytes: at most {MAX_NAME_LEN} are accepted");
             return Err(Failure::new(FailureCode::TooLarge, message));

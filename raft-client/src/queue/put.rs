@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use raft_common::failure::{Failure, FailureCode, FailureReason};
-use raft_core::kv::job_keys::{FAILED, ITEMS, MAX_PRIORITY};
-use raft_core::kv::{Block, Branch, Condition, NewJob, Operation, Transaction};
+use raft_core::kv::job_keys::{ITEMS, MAX_PRIORITY};
+use raft_core::kv::{Block, Branch, NewJob, Operation, Transaction};
 
 use super::Queue;
 use super::transactions::{DueKey, JobKeys, delay_of, empty, operation_json};
+use super::unique::KeyHash;
 use super::write::QueueWrite;
 use crate::store::{IntoValue, Op, Value, validated};
 
@@ -17,12 +18,26 @@ use crate::store::{IntoValue, Op, Value, validated};
 pub struct PutOptions {
     delay: Duration,
     priority: u8,
+    unique: Option<KeyHash>,
+    period: Option<Duration>,
 }
 
 impl PutOptions {
     /// Does not deliver the job for this time, up to 10 years.
     pub fn delay(self, delay: Duration) -> PutOptions {
         PutOptions { delay, ..self }
+    }
+
+    /// Adds no job while one with this key is queued, running or failed. The put then returns the ID of that
+    /// job. Only [`Queue::put_with`] accepts it.
+    pub fn unique(self, key: &str) -> PutOptions {
+        PutOptions { unique: Some(KeyHash::of(key)), ..self }
+    }
+
+    /// Makes a [unique](PutOptions::unique) key allow one job in each period of Unix time instead, whether or
+    /// not the earlier jobs have ended.
+    pub fn period(self, period: Duration) -> PutOptions {
+        PutOptions { period: Some(period), ..self }
     }
 
     /// Delivers the job after all with a lower number, from 0 to 9. For Celery.
@@ -32,6 +47,12 @@ impl PutOptions {
     }
 
     fn job(self, value: impl IntoValue) -> Result<NewJob, Failure> {
+        if self.unique.is_some() {
+            return Err(Failure::bad_request("this call cannot add unique jobs: put each one by itself"));
+        }
+        if self.period.is_some() {
+            return Err(Failure::bad_request("the job has a period, but no key: also pass `unique`"));
+        }
         let priority = self.priority;
         if priority > MAX_PRIORITY {
             let message = format!("the priority is {priority}: it must be from 0 to {MAX_PRIORITY}");
@@ -87,7 +108,12 @@ impl Queue {
 
     /// As [`Queue::put`], with options.
     pub async fn put_with(&self, value: impl IntoValue, options: PutOptions) -> Result<String, Failure> {
-        self.put_one(options.job(value)?).await
+        let Some(key) = options.unique else { return self.put_one(options.job(value)?).await };
+        let job = PutOptions { unique: None, period: None, ..options }.job(value)?;
+        match options.period {
+            Some(period) => Box::pin(self.put_periodic(&job, key, period)).await,
+            None => Box::pin(self.put_unique(&job, key)).await,
+        }
     }
 
     /// Adds all jobs in order, or none of them, and returns their IDs.
@@ -111,10 +137,9 @@ impl Queue {
     ) -> Result<PreparedPut, Failure> {
         let job = options.job(value)?;
         let id = self.reserve_id(job.priority).await?;
-        let keys = self.keys(&id);
         // A retried transaction must neither replace the claim of the running job, nor repeat the failed one.
-        let conditions = [ITEMS, FAILED].map(|folder| Condition::absent(keys.of(folder))).into();
-        let block = Block { conditions, then: store_job(keys, &job), otherwise: Vec::new() };
+        let conditions = self.is_free(&id).into();
+        let block = Block { conditions, then: store_job(self.keys(&id), &job), otherwise: Vec::new() };
         Ok(PreparedPut { id, block })
     }
 

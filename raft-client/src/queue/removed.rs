@@ -3,14 +3,16 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use raft_common::api::job_queue::{delete_unique_key, unique_key};
 use raft_common::failure::Failure;
 use raft_common::wait::ProcessLocal;
 use raft_core::kv::job_keys::ITEMS;
-use raft_core::kv::{Claim, Condition, Transaction};
+use raft_core::kv::{Attach, Claim, Condition, Operation, Set, Transaction};
 use raft_fork::Process;
 
 use super::Queue;
 use super::settle::repeat_in_outage;
+use super::transactions::{nest, text};
 use super::write::{Detached, QueueWrite, TakenJob};
 use crate::store::{Value, millis};
 
@@ -61,7 +63,13 @@ impl RemovedJob {
         let ttl_ms = self.queue.options().item_ttl.map(millis).transpose()?;
         let then =
             vec![keys.set(ITEMS, self.value().clone(), ttl_ms), keys.set_attempts(self.job.attempt - 1)];
-        let txn = Transaction::new(vec![Condition::absent(keys.of(ITEMS))], then, Vec::new());
+        let mut txn = Transaction::new(vec![Condition::absent(keys.of(ITEMS))], then, Vec::new());
+        if let Some(key) = unique_key(keys.queue, keys.id) {
+            let is_free = vec![Condition::absent(key.clone())];
+            let set = Set { key, value: Some(text(keys.id)), lease: Attach::Nothing, previous: false };
+            let restore = nest(&mut txn, Transaction::new(is_free, vec![Operation::Set(set)], Vec::new()));
+            txn.blocks[0].then.push(restore);
+        }
         let write = self.queue.detach(|queue, caller| async move {
             let on_timeout = |failure| caller.report(Err(failure));
             let write = || async { queue.transact(&txn, Some(&on_timeout)).await.map(drop) };
@@ -97,6 +105,12 @@ impl Queue {
         let removal = self.detach(|queue, caller| async move {
             let write = QueueWrite::Claim(Claim { limit: 1, ttl_ms: None, max_attempts: None });
             let job = queue.take(&write, &|failure| caller.report(Err(failure))).await?.taken.pop();
+            if let Some(job) = job.as_ref().filter(|job| unique_key(queue.name(), &job.id).is_some()) {
+                let mut txn = Transaction::new(queue.is_free(&job.id).into(), Vec::new(), Vec::new());
+                delete_unique_key(&mut txn, queue.name(), &job.id);
+                // A key without its job blocks nothing, so the caller gets the job even if this fails.
+                let _ = Box::pin(queue.transact(&txn, None)).await;
+            }
             Ok(job.map(|job| RemovedJob {
                 queue: ProcessLocal::new(queue),
                 job,

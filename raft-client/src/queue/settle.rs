@@ -1,15 +1,16 @@
 //! The writes that end a claim. Each is conditional, so it has no effect once the claim is lost.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use raft_common::api::job_queue::ERRORS;
+use raft_common::api::job_queue::{ERRORS, PROGRESS, RESULTS, delete_unique_key};
 use raft_common::backend::OUTCOME_PERIOD;
 use raft_common::failure::{Failure, FailureCode};
 use raft_core::kv::job_keys::{ATTEMPTS, CLAIMS, DUE, FAILED, ITEMS};
-use raft_core::kv::{Condition, Delay, Operand, Operation, Transaction};
+use raft_core::kv::{Attach, Condition, Delay, MAX_TTL, Operand, Operation, Set, Transaction, Value};
 use tokio::time::{Instant, sleep};
 
-use super::transactions::{DueKey, JobKeys, delay_of, equals, first_match, run_all, text};
+use super::transactions::{DueKey, JobKeys, delay_of, equals, nest, run_all, text};
 use super::write::{Caller, TakenJob};
 use super::{Job, Queue, QueueWarning, RETRY_DELAY};
 use crate::store::Store;
@@ -22,6 +23,8 @@ const MAX_ERROR_CHARS: usize = 1000;
 pub(super) struct Delivery {
     pub(super) queue: Queue,
     pub(super) job: TakenJob,
+    /// Whether it may have a key for its progress. Other jobs do not pay for deleting that.
+    has_reported: AtomicBool,
 }
 
 /// How a job returns to its queue.
@@ -37,6 +40,15 @@ pub(super) enum Release {
 }
 
 impl Delivery {
+    pub(super) fn new(queue: &Queue, job: TakenJob) -> Delivery {
+        Delivery { queue: queue.clone(), job, has_reported: false.into() }
+    }
+
+    /// For a claim whose consumer is another process, which may have reported.
+    pub(super) fn remote(queue: &Queue, job: TakenJob) -> Delivery {
+        Delivery { has_reported: true.into(), ..Delivery::new(queue, job) }
+    }
+
     pub(super) fn keys(&self) -> JobKeys<'_> {
         self.queue.keys(&self.job.id)
     }
@@ -49,12 +61,67 @@ impl Delivery {
         equals(self.keys().of(ITEMS), Operand::Created(self.job.created))
     }
 
-    fn guarded(&self, then: Vec<Operation>) -> Transaction {
-        Transaction::new(vec![self.guard()], then, Vec::new())
+    /// Returns a transaction that ends the claim with these operations, and deletes its progress.
+    fn end_if(&self, conditions: Vec<Condition>, mut then: Vec<Operation>) -> Transaction {
+        if self.has_reported.load(Ordering::SeqCst) {
+            then.extend(self.keys().delete([PROGRESS]));
+        }
+        Transaction::new(conditions, then, Vec::new())
     }
 
-    pub(super) fn removal(&self) -> Vec<Operation> {
+    fn guarded(&self, then: Vec<Operation>) -> Transaction {
+        self.end_if(vec![self.guard()], then)
+    }
+
+    fn removal(&self) -> Vec<Operation> {
         self.keys().delete([CLAIMS, ITEMS, ATTEMPTS])
+    }
+
+    /// As [`Delivery::end_if`], for operations after which the job is neither queued nor failed.
+    fn remove_if(&self, conditions: Vec<Condition>, then: Vec<Operation>) -> Transaction {
+        let mut txn = self.end_if(conditions, then);
+        delete_unique_key(&mut txn, self.queue.name(), &self.job.id);
+        txn
+    }
+
+    /// Returns the transaction that removes the job, stores a result for a time, and runs the operations in
+    /// the first branch of `then`.
+    pub(super) fn acknowledgement(
+        &self,
+        mut then: Transaction,
+        result: Option<(Value, Duration)>,
+    ) -> Result<Transaction, Failure> {
+        let mut own = self.guarded(self.removal()).blocks.swap_remove(0);
+        if let Some((result, keep)) = result {
+            if !(Duration::from_millis(1)..=MAX_TTL).contains(&keep) {
+                let message =
+                    format!("the time to keep the result is {keep:?}: it must be from 1 ms to 10 years");
+                return Err(Failure::bad_request(message));
+            }
+            own.then.push(self.keys().set(RESULTS, result, Some(keep.as_millis() as u64)));
+        }
+        let root = then.blocks.first_mut().ok_or_else(|| Failure::bad_request("the transaction is empty"))?;
+        own.then.append(&mut root.then);
+        *root = own;
+        delete_unique_key(&mut then, self.queue.name(), &self.job.id);
+        Ok(then)
+    }
+
+    /// Sets the progress. It has the claim's lease, so it ends with a lost claim. Returns false after that.
+    pub(super) async fn report(&self, progress: Value) -> Result<bool, Failure> {
+        let Some(lease) = self.job.lease else { return Ok(false) };
+        self.has_reported.store(true, Ordering::SeqCst);
+        let keys = self.keys();
+        let set = Set {
+            key: keys.of(PROGRESS),
+            value: Some(progress),
+            lease: Attach::Lease(lease),
+            previous: false,
+        };
+        // With the second condition, a full store accepts a short value, as it does a claim.
+        let conditions = vec![self.guard(), Condition::present(keys.of(ITEMS))];
+        let txn = Transaction::new(conditions, vec![Operation::Set(set)], Vec::new());
+        Ok(self.queue.transact(&txn, None).await?.0.succeeded)
     }
 
     /// Ends the claim, and counts the attempt.
@@ -79,16 +146,18 @@ impl Delivery {
         txn
     }
 
-    pub(super) async fn release(&self, release: &Release) -> Result<(), Failure> {
+    /// Returns false if the claim was lost.
+    pub(super) async fn release(&self, release: &Release) -> Result<bool, Failure> {
         let max_attempts = self.queue.options().max_attempts;
         let is_last = max_attempts.is_some_and(|max| self.job.attempt >= u64::from(max));
         let queue = &self.queue;
         match release {
             Release::Counted { error, .. } if is_last => {
-                if self.fail(error.as_deref()).await? {
+                let has_failed = self.fail(error.as_deref()).await?;
+                if has_failed {
                     queue.warn(QueueWarning::Failed { id: self.job.id.clone() });
                 }
-                Ok(())
+                Ok(has_failed)
             }
             Release::Counted { delay, .. } => write_delays(queue, |due| self.requeue(*delay, due)).await,
             Release::Uncounted { delay } => write_delays(queue, |due| self.postpone(*delay, due)).await,
@@ -119,19 +188,20 @@ impl Delivery {
         let new = self.queue.keys(&id);
         let mut then = self.removal();
         then.extend([new.set(ITEMS, self.job.value.clone(), None), new.set_attempts(self.job.attempt)]);
-        let txn = Transaction::new(vec![self.guard(), self.is_same_item()], then, Vec::new());
+        let txn = self.remove_if(vec![self.guard(), self.is_same_item()], then);
         self.queue.transact(&txn, None).await.map(drop)
     }
 }
 
-/// Runs a transaction that may delay jobs, also in a full store.
-async fn write_delays(queue: &Queue, txn: impl Fn(DueKey) -> Transaction) -> Result<(), Failure> {
-    match queue.transact(&txn(DueKey::Written), None).await {
+/// Runs a transaction that may delay jobs, also in a full store. Returns whether its conditions held.
+async fn write_delays(queue: &Queue, txn: impl Fn(DueKey) -> Transaction) -> Result<bool, Failure> {
+    let written = match queue.transact(&txn(DueKey::Written), None).await {
         Err(failure) if failure.code == FailureCode::TooLarge => {
-            queue.transact(&txn(DueKey::Omitted), None).await.map(drop)
+            queue.transact(&txn(DueKey::Omitted), None).await
         }
-        written => written.map(drop),
-    }
+        written => written,
+    };
+    Ok(written?.0.succeeded)
 }
 
 /// Repeats a write while the cluster is unavailable, if `may_repeat`. The caller gets the first failure.
@@ -198,7 +268,10 @@ impl Settlement {
         match self {
             Settlement::Remove => {
                 let removal = delivery.keys().delete([CLAIMS, ITEMS, ATTEMPTS, DUE]);
-                first_match([delivery.is_same_item(), delivery.guard()].map(|it| (vec![it], removal.clone())))
+                let mut txn = delivery.remove_if(vec![delivery.is_same_item()], removal.clone());
+                let otherwise = nest(&mut txn, delivery.remove_if(vec![delivery.guard()], removal));
+                txn.blocks[0].otherwise.push(otherwise);
+                txn
             }
             Settlement::Postpone(_) => delivery.postpone(delay, due),
             Settlement::Requeue | Settlement::MoveToEnd { .. } | Settlement::Fail { .. } => {

@@ -210,7 +210,7 @@ async fn claim(queue: &Queue, request: Claim, on_timeout: Option<OnTimeout<'_>>)
     let mut outcome = Outcome { succeeded: true, waiting: Some(waiting), ..Outcome::default() };
     for (job, has_value) in taken {
         let is_exhausted = request.max_attempts.is_some_and(|max| job.attempt > u64::from(max));
-        let delivery = Delivery { queue: queue.clone(), job };
+        let delivery = Delivery::new(queue, job);
         // If one of these writes fails, the claim expires. The other jobs must still be delivered.
         if !has_value {
             let _ = delivery.release(&Release::Uncounted { delay: None }).await;

@@ -17,7 +17,7 @@ use crate::store::{Store, is_unsupported};
 /// The longest wait at a node. A hung or partitioned node is noticed after it.
 const MAX_WAIT: Duration = Duration::from_secs(3);
 /// A wait with less time left still makes one request of this length, enough to find a new leader.
-const MIN_REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
+pub(super) const MIN_REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
 /// For how long a node that cannot wait is polled, until it is asked to wait again.
 const POLLING_PERIOD: Duration = Duration::from_secs(10);
 /// Stands for no timeout.

@@ -48,6 +48,10 @@ failure_reasons! {
     ObjectHalted = "object_halted",
     /// There is no such key.
     KeyNotSet = "key_not_set",
+    /// The job whose result was requested has reached `max_attempts`.
+    JobFailed = "job_failed",
+    /// There is no such job, and no result of it.
+    JobNotFound = "job_not_found",
     /// A watch was to begin at a revision that the cluster has not reached.
     FutureRevision = "future_revision",
     /// The request lacks a required token.

@@ -1,0 +1,82 @@
+//! The claims of the HTTP API's consumers, of which a node knows only the job's ID and the token.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use raft_common::failure::Failure;
+use raft_core::kv::Transaction;
+
+use super::settle::{Delivery, Release};
+use super::transactions::delay_of;
+use super::write::TakenJob;
+use super::{Queue, parse_id};
+use crate::store::Value;
+
+/// A claim that another process renews. Its calls are those of [`Job`](super::Job), and return false if the
+/// claim was lost.
+#[derive(Debug)]
+pub struct RemoteClaim {
+    queue: Queue,
+    id: String,
+    token: u64,
+}
+
+impl RemoteClaim {
+    /// Validates the arguments, without contacting the cluster.
+    pub fn new(queue: Queue, id: &str, token: u64) -> Result<RemoteClaim, Failure> {
+        queue.check()?;
+        // A missing key has the revision 0, so the guard would hold for a job that nobody has claimed.
+        if token == 0 {
+            return Err(Failure::bad_request("the token is 0: pass the one that the claim has returned"));
+        }
+        Ok(RemoteClaim { queue, id: parse_id(id)?, token })
+    }
+
+    /// Returns the transaction of [`Job::ack_and_claim`](super::Job::ack_and_claim).
+    pub fn acknowledgement(
+        &self,
+        then: Transaction,
+        result: Option<(Value, Duration)>,
+    ) -> Result<Transaction, Failure> {
+        // It depends only on the ID and the token.
+        let value = Value::Bytes(Bytes::new());
+        let job =
+            TakenJob { id: self.id.clone(), value, attempt: 0, token: self.token, created: 0, lease: None };
+        Delivery::remote(&self.queue, job).acknowledgement(then, result)
+    }
+
+    /// As [`Job::report`](super::Job::report).
+    pub async fn report(&self, progress: Value) -> Result<bool, Failure> {
+        let Some(delivery) = self.read().await? else { return Ok(false) };
+        delivery.report(progress).await
+    }
+
+    /// As [`Job::release`](super::Job::release).
+    pub async fn release(&self, error: Option<String>, delay: Duration) -> Result<bool, Failure> {
+        self.end(Release::Counted { error, delay: delay_of(delay)? }).await
+    }
+
+    /// As [`Job::postpone`](super::Job::postpone).
+    pub async fn postpone(&self, delay: Duration) -> Result<bool, Failure> {
+        self.end(Release::Uncounted { delay: delay_of(delay)? }).await
+    }
+
+    async fn end(&self, release: Release) -> Result<bool, Failure> {
+        let Some(delivery) = self.read().await? else { return Ok(false) };
+        delivery.release(&release).await
+    }
+
+    /// Returns `None` if the claim was lost.
+    async fn read(&self) -> Result<Option<Delivery>, Failure> {
+        let stored = self.queue.read_job(&self.id).await?;
+        let attempt = stored.attempt().max(1);
+        let claim = stored.claim.filter(|claim| claim.revision.0 == self.token);
+        Ok(claim.zip(stored.item).and_then(|(claim, item)| {
+            let id = self.id.clone();
+            let created = item.created.0;
+            let job =
+                TakenJob { id, value: item.value?, attempt, token: self.token, created, lease: claim.lease };
+            Some(Delivery::remote(&self.queue, job))
+        }))
+    }
+}
