@@ -40,6 +40,8 @@ pub(crate) struct ObjectQueue {
     pub(crate) version: u32,
     /// The last entry since the start that has raised the version above 1.
     pub(crate) switched_at: LogIndex,
+    /// The last command or migration that it has completed, or the snapshot that it has restored since.
+    pub(crate) revision: LogIndex,
     /// Whether neither a command nor a snapshot has reached the object on this server.
     pub(crate) is_new: bool,
     pub(super) machine: Box<dyn StateMachine>,
@@ -62,6 +64,8 @@ pub(crate) struct ObjectQueue {
     pub(crate) is_removed: bool,
     /// How far the object had applied the log, if it takes no steps until a snapshot replaces its state.
     halted_at: Option<LogIndex>,
+    /// It executes no command or migration after this index. Only a server that has stopped sets a limit.
+    pub(super) last_allowed: LogIndex,
     pub(super) checksums: RecentChecksums,
 }
 
@@ -72,6 +76,7 @@ impl ObjectQueue {
             latest,
             version: 0,
             switched_at: LogIndex::ZERO,
+            revision: LogIndex::ZERO,
             is_new: true,
             machine,
             steps: VecDeque::new(),
@@ -85,6 +90,7 @@ impl ObjectQueue {
             rejections: Rejections::default(),
             is_removed: false,
             halted_at: None,
+            last_allowed: LogIndex(u64::MAX),
             checksums: RecentChecksums::default(),
         }
     }
@@ -97,6 +103,11 @@ impl ObjectQueue {
     /// The index up to which the object has done its work, if the log was dispatched up to `handed_out`.
     pub(crate) fn applied(&self, handed_out: LogIndex) -> LogIndex {
         self.halted_at.or_else(|| self.steps.front().map(|(first, _)| first.prev())).unwrap_or(handed_out)
+    }
+
+    /// Whether there is a step that it may take.
+    pub(crate) fn has_work(&self) -> bool {
+        self.steps.front().is_some_and(|(index, _)| *index <= self.last_allowed)
     }
 
     pub(crate) fn has_failed(&self) -> bool {
@@ -168,7 +179,8 @@ impl ObjectQueue {
     /// Takes a step that is not a command, at once if no command waits. Returns the digest if the step has
     /// found one.
     pub(super) fn add(&mut self, index: LogIndex, step: ObjectTask) -> Option<u64> {
-        if self.steps.is_empty() && !self.is_halted() {
+        let is_late_migration = index > self.last_allowed && matches!(step, ObjectTask::Version(_));
+        if self.steps.is_empty() && !self.is_halted() && !is_late_migration {
             return self.take(index, &step);
         }
         self.steps.push_back((index, step));
@@ -181,7 +193,9 @@ impl ObjectQueue {
             ObjectTask::Command(_) => unreachable!("commands are applied in batches"),
             ObjectTask::Level(level) => self.machine.level_raised(*level),
             ObjectTask::Version(version) => {
-                if !self.machine.submit_version(*version) {
+                if self.machine.submit_version(*version) {
+                    self.revision = index;
+                } else {
                     self.steps.push_front((index, ObjectTask::Version(*version)));
                     self.submitted = 1;
                 }
@@ -208,7 +222,7 @@ impl ObjectQueue {
         found: &mut Vec<(LogIndex, ObjectResult)>,
     ) {
         let is_no_command = |(_, step): &mut (LogIndex, ObjectTask)| !matches!(step, ObjectTask::Command(_));
-        while !self.steps.is_empty() && !self.is_halted() {
+        while self.has_work() && !self.is_halted() {
             if self.submitted == 0
                 && let Some((index, step)) = self.steps.pop_front_if(is_no_command)
             {
@@ -222,7 +236,8 @@ impl ObjectQueue {
             };
             let Some(results) = results else { return };
             let submitted = core::mem::take(&mut self.submitted);
-            if self.steps.pop_front_if(is_no_command).is_some() {
+            if let Some((migration, _)) = self.steps.pop_front_if(is_no_command) {
+                self.revision = migration;
                 continue;
             }
             assert_eq!(results.len(), submitted, "the state machine gives one answer for each command");
@@ -238,6 +253,7 @@ impl ObjectQueue {
                 if let Some(records) = &mut self.records {
                     records.completed(index, &result);
                 }
+                self.revision = index;
                 self.checksums.add_result(index, &result, unhandled.contains(&index));
                 found.push((index, ObjectResult::Answer(result)));
             }
@@ -253,6 +269,7 @@ impl ObjectQueue {
         }
         let leads = leads.filter(|term| !self.awaits_rejection(*term));
         let commands = self.steps.iter().map_while(|(index, step)| match step {
+            _ if *index > self.last_allowed => None,
             _ if self.rejections.responses.contains_key(index) => None,
             ObjectTask::Command(command) => Some(Committed { index: *index, command }),
             _ => None,
@@ -287,14 +304,14 @@ impl ObjectQueue {
     }
 
     /// Continues after a snapshot of the object at this version. The snapshot includes the work that waited.
-    pub(super) fn restored(&mut self, version: u32) {
+    pub(super) fn restored(&mut self, index: LogIndex, version: u32) {
         self.steps = VecDeque::new();
         self.rejections = Rejections::default();
         self.waiting = 0;
         self.waiting_bytes = 0;
         self.version = version;
         self.records = self.records.take().map(|_| OutcomeRecords::default());
-        self.resume(version);
+        self.resume(index, version);
     }
 
     /// As [`ObjectQueue::restored`], for a snapshot at a dispatched index. The later steps remain.
@@ -308,10 +325,11 @@ impl ObjectQueue {
         if let Some(records) = &mut self.records {
             records.skip_to(index);
         }
-        self.resume(version);
+        self.resume(index, version);
     }
 
-    fn resume(&mut self, version: u32) {
+    fn resume(&mut self, snapshot: LogIndex, version: u32) {
+        self.revision = snapshot;
         self.submitted = 0;
         self.is_frozen = false;
         self.halted_at = None;

@@ -316,7 +316,33 @@ impl Replica {
                 self.backlog.holds_back || self.reads_own_snapshot() || self.handed_out >= self.last_loaded()
             }
         };
-        self.handed_out < self.consensus.commit_index && self.failed.is_none() && !is_waiting()
+        self.handed_out < self.last_dispatchable() && self.failed.is_none() && !is_waiting()
+    }
+
+    /// Whether this server has completed a stop. It then applies the log no further.
+    #[must_use]
+    pub fn has_stopped(&self) -> bool {
+        self.stopped
+    }
+
+    /// The last entry that may be dispatched.
+    ///
+    /// A server that has stopped continues only for a final snapshot, and its next start would replay the
+    /// commands after that. So it dispatches no more entries, unless the snapshot waits for the record of an
+    /// outcome among them. Its objects then get no further commands: see [`Replica::end_objects_here`].
+    #[inline]
+    fn last_dispatchable(&self) -> LogIndex {
+        if !self.stopped || (self.snapshots.frozen.is_some() && self.machine.awaits_record()) {
+            return self.consensus.commit_index;
+        }
+        self.submitted.as_ref().map_or(self.handed_out, |submitted| submitted.last)
+    }
+
+    /// Lets the objects of a server that has stopped work up to the last dispatched entry, and no further.
+    pub(super) fn end_objects_here(&mut self) {
+        if self.stopped {
+            self.machine.end_objects_at(self.handed_out);
+        }
     }
 
     /// Whether the store has used up a turn's work in the middle of a batch.
@@ -342,7 +368,7 @@ impl Replica {
             self.machine.store.allow_work(TURN_WORK);
         }
         let max = if self.writes.appended.is_empty() { MAX_APPLY } else { MAX_ANSWERED };
-        let last = self.consensus.commit_index.min(LogIndex(self.handed_out.0 + max));
+        let last = self.last_dispatchable().min(LogIndex(self.handed_out.0 + max));
         let last = match &self.submitted {
             // The turn ends with that batch. Otherwise a busy store could be paused at the end of every turn,
             // and there would never be a checkpoint.

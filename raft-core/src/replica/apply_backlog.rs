@@ -264,6 +264,8 @@ impl Replica {
             latest: object_queue.latest,
             applied: object_queue.applied(self.handed_out),
             waiting: object_queue.waiting().0,
+            revision: object_queue.revision,
+            has_work: object_queue.has_work(),
         })
     }
 

@@ -106,7 +106,7 @@ fn machine(node: &Node) -> Option<MachineStatus> {
 }
 
 fn object(
-    parts::ObjectStatus { address, version, latest, applied, waiting }: parts::ObjectStatus<'_>,
+    parts::ObjectStatus { address, version, latest, applied, waiting, .. }: parts::ObjectStatus<'_>,
 ) -> ObjectStatus {
     let name = address.name().to_owned();
     ObjectStatus { name, version, latest_version: latest, last_applied: applied, waiting: waiting as u64 }
@@ -116,7 +116,16 @@ fn object(
 fn unseen_object(running: &RunningObject) -> ObjectStatus {
     let RunningObject { address, latest, .. } = running;
     let version = running.current();
-    object(parts::ObjectStatus { address, version, latest: *latest, applied: LogIndex::ZERO, waiting: 0 })
+    let applied = LogIndex::ZERO;
+    object(parts::ObjectStatus {
+        address,
+        version,
+        latest: *latest,
+        applied,
+        waiting: 0,
+        revision: applied,
+        has_work: false,
+    })
 }
 
 fn millis(time: Time) -> u64 {

@@ -30,7 +30,7 @@
 //! A failed check panics. The message begins with the name of the property and a colon. "Assertion" means
 //! that one of the replica's own assertions failed.
 //!
-//! Other modules check the following, the first twelve during a run and the others at its end:
+//! Other modules check the following, the first thirteen during a run and the others at its end:
 //!
 //! | property | it fails when |
 //! | --- | --- |
@@ -44,6 +44,7 @@
 //! | Naming | the log names an object, or a version, that a member lacks |
 //! | Object | an object gets a call that its contract rules out |
 //! | Progress | the store waits for an object; or other parts do not respond while an object hangs |
+//! | Stop | an object executes a command after its server's final snapshot; or that server never sleeps |
 //! | Log Memory | a follower with a blocked object keeps more entries in memory than its limits allow |
 //! | Healing | an object that diverges while another one heals keeps its wrong state |
 //! | Linearizability | no order of operations explains what clients saw of a key or an object |

@@ -11,6 +11,7 @@ use raft_core::types::{Incarnation, Level, LogIndex, NodeId, Time};
 use super::callers::Callers;
 use super::clock::Clock;
 use super::dialing::Dialers;
+use super::final_snapshots::FinalSnapshot;
 use super::flight_recorder::Recording;
 use crate::checks::read_requests::RecentLeaders;
 use crate::checks::{DiskCopyState, ServerView};
@@ -95,6 +96,8 @@ pub(crate) struct Node {
     pub(crate) copies: Vec<ObjectReplica>,
     /// Whether the process lets its store run ahead of an object only a little, or not at all.
     pub(crate) has_short_lead: bool,
+    /// Present once the process has stopped, if it continues for a snapshot.
+    pub(crate) final_snapshot: Option<FinalSnapshot>,
 }
 
 /// An input of a replica.
@@ -180,6 +183,7 @@ impl Node {
             installed: Vec::new(),
             copies: Vec::new(),
             has_short_lead: false,
+            final_snapshot: None,
         }
     }
 

@@ -270,6 +270,7 @@ impl World {
             || reads_its_log
             || reads_its_snapshot
             || replica.failed().is_some()
+            || replica.has_stopped()
             || (replica.is_held_back() && node.has_short_lead);
         let goes_on = replica.handed_out() == consensus.commit_index()
             || replica.deadline() <= node.clock.read(self.now);
@@ -301,6 +302,7 @@ impl World {
                 self.fail_objects_under_load();
             }
             self.interrupt_bursts();
+            self.stop_under_load();
             self.remove_busy_object();
         }
         self.checks.compare_with_sequential_replay(&self.objects);

@@ -87,6 +87,7 @@ impl Replica {
     /// Begins a snapshot of what is applied, and returns its last entry.
     pub(super) fn snapshot_applied_state(&mut self) -> Option<EntryId> {
         let term = self.consensus.log.term_at(self.handed_out)?;
+        self.end_objects_here();
         self.machine.freeze(self.handed_out, false);
         self.sessions.freeze();
         let at = EntryId { index: self.handed_out, term };

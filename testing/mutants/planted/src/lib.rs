@@ -360,6 +360,12 @@ bugs! {
     SnapshotLosesObjectVersion,
     /// A received snapshot replaces the state of an object that still works.
     InstalledWhileObjectWorks,
+    /// A server that has stopped continues to apply the log.
+    AppliedAfterStop,
+    /// Its objects execute the commands that it dispatches in search of an outcome's record.
+    ObjectsWorkAfterStop,
+    /// It does not dispatch the record for which its final snapshot waits.
+    FinalSnapshotLacksRecord,
     /// The store waits for an object that is behind.
     StoreWaitsForObject,
     /// A new leader expires no lease while an object is behind.
