@@ -31,6 +31,7 @@ NAMED = Expectation(
 REQUESTS = {
     "raft_client_propose_on": NAMED,
     "raft_client_query_on": NAMED,
+    "raft_client_changes": NAMED,
     "raft_client_propose": REQUEST,
     "raft_client_query": REQUEST,
     "raft_client_propose_async": REQUEST,

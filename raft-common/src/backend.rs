@@ -79,6 +79,15 @@ pub trait Backend: Debug + Send + Sync + 'static {
     /// Queries an object. `None` is the default object.
     fn query<'a>(&'a self, on: Option<&'a str>, query: Bytes, options: Options) -> Response<'a, Bytes>;
 
+    /// Waits up to `wait` until an object has changed after a revision, and returns its revision.
+    fn changes<'a>(
+        &'a self,
+        on: Option<&'a str>,
+        after: Option<Revision>,
+        wait: Duration,
+        options: Options,
+    ) -> Response<'a, Revision>;
+
     /// Executes a request of the HTTP API.
     fn request<'a>(&'a self, request: Request<'a>, options: Options) -> Response<'a, String>;
 
@@ -96,7 +105,8 @@ pub trait Backend: Debug + Send + Sync + 'static {
     ) -> Response<'a, Bytes>;
 
     /// Reads from the HTTP API, with a request that the node may hold for `hold` in addition to the timeout.
-    /// If the node lacks the endpoint, the failure has the reason `ClusterVersionTooLow`.
+    /// This adds `wait_ms` to the path's query. If the node lacks the endpoint, the failure has the reason
+    /// `ClusterVersionTooLow`.
     fn read_json<'a>(&'a self, path: &'a str, hold: Duration, options: Options) -> Response<'a, Bytes>;
 
     /// Returns the cluster version, or what is known about it.

@@ -11,6 +11,7 @@ pub mod failure;
 pub mod job_waits;
 pub mod leases;
 pub mod lock;
+pub mod long_poll;
 pub mod network;
 pub mod session;
 pub mod system;

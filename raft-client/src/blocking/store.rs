@@ -91,6 +91,7 @@ impl BlockingStore {
         fn election_leader(name: &str) -> Option<Leader>;
         fn propose(object: Option<&str>, command: Bytes) -> Bytes;
         fn query(object: Option<&str>, query: Bytes) -> Bytes;
+        fn changes(object: Option<&str>, after: Option<Revision>, wait: Duration) -> Revision;
         fn request(request: Request<'_>) -> String;
         fn readiness() -> Option<Readiness>;
     }

@@ -1,5 +1,6 @@
 //! An API request, independent of its transport: HTTP/1.1 or a multiplexed connection.
 
+use std::borrow::Cow;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -11,6 +12,7 @@ use raft_common::api::protocol::{
 };
 use tokio::time::Instant;
 
+use raft_common::long_poll::Hold;
 use raft_common::session::SequenceGuard;
 
 /// The maximum lengths of the target and the body of a multiplexed request.
@@ -23,7 +25,7 @@ const CALL_HEAD_CAPACITY: usize = 128;
 #[derive(Clone, Debug)]
 pub(super) struct ApiRequest<'a> {
     pub(super) method: Method,
-    /// The path and query, without `timeout_ms`.
+    /// The path and query, without `timeout_ms` and `wait_ms`.
     pub(super) target: String,
     pub(super) content_type: Option<&'static str>,
     pub(super) body: Bytes,
@@ -32,7 +34,7 @@ pub(super) struct ApiRequest<'a> {
     /// How to retry a write safely; `None` for a read.
     pub(super) idempotency: Option<Idempotency<'a>>,
     /// How long the node may hold a long poll. Until then, its silence is no sign of a failure.
-    pub(super) hold: Duration,
+    pub(super) hold: Option<Hold>,
 }
 
 /// Whether and why a write can be retried safely.
@@ -55,7 +57,7 @@ impl ApiRequest<'_> {
     /// arrives in time.
     fn timeout_ms(&self, end: Instant) -> Option<u64> {
         let max = self.max_timeout_ms?;
-        let left = end.saturating_duration_since(Instant::now() + self.hold);
+        let left = end.saturating_duration_since(Instant::now() + self.hold.map_or_default(Hold::left));
         let margin = (left / 10).min(Duration::from_millis(100));
         let millis = u64::try_from((left - margin).as_millis()).unwrap_or(u64::MAX);
         Some(millis.clamp(1, max))
@@ -105,7 +107,12 @@ impl ApiRequest<'_> {
     }
 
     pub(super) fn is_long_poll(&self) -> bool {
-        !self.hold.is_zero()
+        self.hold.is_some()
+    }
+
+    /// The target of an attempt that begins now, without `timeout_ms`.
+    fn current_target(&self) -> Cow<'_, str> {
+        self.hold.map_or(Cow::Borrowed(&self.target), |hold| hold.added_to(&self.target).into())
     }
 
     /// Whether it is for a custom state machine.
@@ -132,7 +139,7 @@ impl ApiRequest<'_> {
             body,
             max_timeout_ms: Some(MAX_TIMEOUT_MS),
             idempotency: None,
-            hold: Duration::ZERO,
+            hold: None,
         }
     }
 
@@ -146,14 +153,15 @@ impl ApiRequest<'_> {
             }),
             _ => None,
         };
+        let target = self.current_target();
         let head = CallHead {
             method: self.method.as_str(),
-            target: &self.target,
+            target: &target,
             timeout_ms: self.timeout_ms(end),
             content_type: self.content_type,
             step,
         };
-        let mut call = Vec::with_capacity(CALL_HEAD_CAPACITY + self.target.len() + self.body.len());
+        let mut call = Vec::with_capacity(CALL_HEAD_CAPACITY + target.len() + self.body.len());
         frames::encode(&head, &mut call);
         call.extend_from_slice(&self.body);
         call
@@ -162,8 +170,8 @@ impl ApiRequest<'_> {
     /// The HTTP request.
     pub(super) fn to_request(&self, end: Instant) -> Request<Bytes> {
         let target = match self.timeout_ms(end) {
-            None => self.target.clone(),
-            Some(millis) => frames::with_timeout(&self.target, millis),
+            None => self.current_target().into_owned(),
+            Some(millis) => frames::with_timeout(&self.current_target(), millis),
         };
         let mut request = Request::new(self.body.clone());
         *request.method_mut() = self.method.clone();

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use raft_common::long_poll::Hold;
 use raft_common::system::background::Spawner;
 use raft_common::system::in_flight::InFlightGuard;
 use raft_common::system::with_jitter;
@@ -37,7 +38,7 @@ pub(super) struct RetryState {
     /// How long an endpoint may stall until others are tried, too.
     pub(super) hedge_delay: Duration,
     /// See `ApiRequest::hold`.
-    hold: Duration,
+    hold: Option<Hold>,
     /// The endpoints to try: those that were known when the call began.
     pub(super) endpoints: Vec<Arc<Endpoint>>,
     /// Whether the client has a [`LocalEndpoint`].
@@ -109,7 +110,7 @@ impl RetryState {
         RetryState {
             deadline: Instant::now() + timeout,
             hedge_delay,
-            hold: Duration::ZERO,
+            hold: None,
             endpoints,
             has_local,
             in_flight: AtomicUsize::new(0),
@@ -120,8 +121,8 @@ impl RetryState {
     }
 
     /// Adds the time for which a node may hold the request.
-    pub(super) fn holding(self, hold: Duration) -> RetryState {
-        RetryState { deadline: self.deadline + hold, hold, ..self }
+    pub(super) fn holding(self, hold: Option<Hold>) -> RetryState {
+        RetryState { deadline: self.deadline + hold.map_or_default(Hold::left), hold, ..self }
     }
 
     /// Continues a write that may have had an effect.
@@ -154,11 +155,12 @@ impl RetryState {
     /// The time limit of an attempt that begins now. If there are other endpoints to try, the attempt gets
     /// half of the remaining time, in case the node responds but cannot do its work.
     pub(super) fn attempt_end(&self) -> Instant {
-        let left = self.left().saturating_sub(self.hold);
+        let hold = self.hold.map_or_default(Hold::left);
+        let left = self.left().saturating_sub(hold);
         if self.endpoints.len() == 1 {
             return self.deadline;
         }
-        self.deadline.min(Instant::now() + self.hold + (left / 2).max(MIN_ATTEMPT_TIMEOUT.min(left)))
+        self.deadline.min(Instant::now() + hold + (left / 2).max(MIN_ATTEMPT_TIMEOUT.min(left)))
     }
 
     /// Whether another attempt may begin at this endpoint. A call may have one waiting attempt for each IP
@@ -220,7 +222,7 @@ impl RetryState {
         endpoint: &Arc<Endpoint>,
         peer: &Option<SocketAddr>,
     ) {
-        sleep(self.hold + self.hedge_delay / 2).await;
+        sleep(self.hold.map_or_default(Hold::left) + self.hedge_delay / 2).await;
         match peer {
             Some(peer) if self.has_alternative_to(endpoint) => {
                 Box::pin(endpoint.wait_until_unhealthy(background, *peer, self.hedge_delay / 2)).await;

@@ -179,7 +179,7 @@ impl Queue {
                 Read::Wait(Consumer::Busy) => (MAX_WAIT, "&busy=true"),
             };
             let name = encoded(self.name());
-            let path = format!("/api/queues/wait?queue={name}&wait_ms={}{option}", hold.as_millis());
+            let path = format!("/api/queues/wait?queue={name}{option}");
             match self.store.backend.read_json(&path, hold, self.store.options).await {
                 Err(failure) if is_unsupported(&failure) => self.waits().poll_for(POLLING_PERIOD),
                 response => return responses::parse(&response?),

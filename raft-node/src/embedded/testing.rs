@@ -41,7 +41,6 @@ use socket2::{Domain, Socket, Type};
 use super::replicated::Replicated;
 use crate::failure::{Failure, FailureCode};
 use crate::machine::{App, Machine};
-use crate::node::inbox::Input;
 use crate::node::sleep;
 use crate::settings::NodeBuilder;
 use crate::settings::config::{Config, Storage};
@@ -158,11 +157,7 @@ impl<A: App> Cluster<A> {
     /// Stops a node abruptly: it does not transfer leadership, or respond to commands that other nodes have
     /// forwarded.
     pub async fn crash(&self, number: usize) {
-        let node = self.nodes[number].node();
-        let crash = Input::Fail { reason: "the test has crashed this node".to_owned() };
-        if node.inbox().send(crash).await.is_ok() {
-            node.stopped_or_failed().await;
-        }
+        self.nodes[number].node().fail_for_test().await;
         self.stop(number).await;
     }
 

@@ -510,7 +510,7 @@ impl Node {
     }
 }
 
-fn check_not_removed(object: &RunningObject) -> Result<(), RequestError> {
+pub(super) fn check_not_removed(object: &RunningObject) -> Result<(), RequestError> {
     if object.is_removed() { Err(removed(object)) } else { Ok(()) }
 }
 
@@ -523,7 +523,7 @@ pub(super) fn check_not_halted(object: &RunningObject) -> Result<(), RequestErro
     object.failure().map_or(Ok(()), |reason| Err(halted(object, &reason)))
 }
 
-fn halted(object: &RunningObject, reason: &str) -> RequestError {
+pub(super) fn halted(object: &RunningObject, reason: &str) -> RequestError {
     RequestError::Failed { reason: halt_reason(object, reason) }
 }
 

@@ -39,6 +39,14 @@ impl Node {
         let _ = lifecycle.wait_for(|lifecycle| *lifecycle == Lifecycle::Stopped).await;
     }
 
+    /// Makes the node fail, for tests of crashes. A stop then transfers, releases and saves nothing.
+    pub(crate) async fn fail_for_test(&self) {
+        let crash = Input::Fail { reason: "the test has crashed this node".to_owned() };
+        if self.inbox().send(crash).await.is_ok() {
+            self.stopped_or_failed().await;
+        }
+    }
+
     /// Tells the node to stop, without waiting.
     pub(crate) fn begin_stop(&self) {
         let leases = self.local_leases().close();

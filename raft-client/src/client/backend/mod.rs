@@ -20,6 +20,7 @@ use raft_common::failure::FailureReason;
 use raft_common::failure::{Failure, FailureCode};
 use raft_common::job_waits::JobWaits;
 use raft_common::leases::LeaseRegistry;
+use raft_common::long_poll::Hold;
 use raft_common::system::background::Spawner;
 use raft_core::kv::{LeaseId, LeaseInfo, Page, Transaction, TransactionResult};
 use raft_core::types::LogIndex as Revision;
@@ -175,6 +176,21 @@ impl Backend for HttpBackend {
         })
     }
 
+    fn changes<'a>(
+        &'a self,
+        on: Option<&'a str>,
+        after: Option<Revision>,
+        wait: Duration,
+        options: Options,
+    ) -> Response<'a, Revision> {
+        Box::pin(async move {
+            let after = after.map(|after| format!("after={}", after.0));
+            let parameters: Vec<String> = wire::object(on)?.into_iter().chain(after).collect();
+            let path = format!("/api/changes?{}", parameters.join("&"));
+            field(&self.read_json(&path, wait, options).await?, "revision")
+        })
+    }
+
     // It does not retry an operator's request if that could do harm.
     fn request<'a>(&'a self, request: Request<'a>, options: Options) -> Response<'a, String> {
         Box::pin(async move {
@@ -219,6 +235,7 @@ impl Backend for HttpBackend {
     fn read_json<'a>(&'a self, path: &'a str, hold: Duration, options: Options) -> Response<'a, Bytes> {
         Box::pin(async move {
             let request = ApiRequest::new(Method::GET, path.to_owned(), None, Bytes::new());
+            let hold = (!hold.is_zero()).then(|| Hold::new(hold));
             let response = self.0.with_options(options)?.send(&ApiRequest { hold, ..request }).await;
             Ok(response.map_err(note_missing_endpoint)?.body)
         })

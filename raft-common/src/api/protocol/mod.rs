@@ -42,6 +42,9 @@ pub const MAX_TIMEOUT_MS: u64 = 60_000;
 /// The longest time limit for requests that take longer in a large store, in milliseconds.
 pub const MAX_LONG_TIMEOUT_MS: u64 = 3_600_000;
 
+/// The longest wait of a long poll, in milliseconds.
+pub const MAX_WAIT_MS: u16 = 60_000;
+
 /// The type of a problem starts with this. The code follows.
 pub const PROBLEM_TYPE: &str = "urn:raft:problem:";
 

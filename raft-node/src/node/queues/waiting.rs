@@ -1,6 +1,5 @@
 //! Waits until a claim is likely to get a job. A wait claims nothing, so a frozen consumer uses no attempt.
 
-use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,7 +12,7 @@ use utoipa::ToSchema;
 
 use super::wait_list::Ticket;
 use super::{check_name, folder_keys};
-use crate::api::disconnect::RequestFlag;
+use crate::api::disconnect::until_client_gone;
 use crate::node::watchers::Subscription;
 use crate::node::{AuthorizedNode, Node, ReadOptions, RequestError, within};
 
@@ -73,16 +72,9 @@ impl AuthorizedNode {
         self.node.check_can_read(ReadOptions::default())?;
         self.check_admitted()?;
         waiter.join().await?;
-        let flag = RequestFlag::current();
-        let client_gone = async {
-            match &flag {
-                Some(flag) => flag.until_disconnected().await,
-                None => pending().await,
-            }
-        };
         let turn = tokio::select! {
             biased;
-            () = client_gone => None,
+            () = until_client_gone() => None,
             turn = within(wait.duration, waiter.turn()) => turn,
         };
         match turn {

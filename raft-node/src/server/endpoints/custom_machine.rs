@@ -2,16 +2,19 @@
 //! gets the object's bytes.
 
 use std::borrow::Cow;
+use std::time::Duration;
 
 use bytes::Bytes;
 use hyper::header::HeaderValue;
 use raft_common::api::protocol::RAFT_REVISION;
 use raft_common::api::rows::push_number;
 use raft_common::api::value::{BytesAs, push_json};
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
+use utoipa::ToSchema;
 
 use super::dispatch::RequestContext;
+use super::json_request::document;
 use super::store::write_options;
 use crate::api::error::RequestError;
 use crate::node::{Applied, Value};
@@ -46,6 +49,23 @@ pub(super) async fn query(call: &mut RequestContext<'_>) -> Result<Response, Pro
         return Err(Problem::bad_request(refusal));
     }
     respond(call, response, media, None)
+}
+
+/// The end of a wait for a change.
+#[derive(Serialize, ToSchema)]
+pub(super) struct ObjectRevision {
+    /// The `after` of the next request, on any node. If it equals this request's, nothing has changed.
+    revision: u64,
+}
+
+/// `GET /api/changes`.
+pub(super) async fn changes(call: &RequestContext<'_>) -> Result<Response, Problem> {
+    let query = call.query()?;
+    let on = query.on.as_deref();
+    let wait = Duration::from_millis(query.wait_ms.into());
+    let revision = call.node.object_changes(on, query.since, wait, query.timeout).await;
+    let revision = revision.map_err(|error| problem(call, on, error))?;
+    Ok(response::json(Body::from(document(&ObjectRevision { revision: revision.0 })?)))
 }
 
 /// Tells the client of a halted object whether to wait for this node.

@@ -81,6 +81,7 @@ fn instead_of(route: &Route) -> &'static str {
     match route.path.split('/').nth(2) {
         Some("get" | "raw" | "state_machine") => "use the calls that set and get a key, or GET /api/keys",
         Some("propose" | "query") => "use the calls that propose and query",
+        Some("changes") => "use the call that waits for changes",
         Some("watch") => "use the call that watches",
         _ => "send it with an HTTP client",
     }

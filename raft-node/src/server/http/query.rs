@@ -4,15 +4,12 @@ use std::borrow::Cow;
 use std::time::Duration;
 
 use raft_common::api::protocol::percent::{self, Plus};
-use raft_common::api::protocol::{MAX_LONG_TIMEOUT_MS, MAX_TIMEOUT_MS};
+use raft_common::api::protocol::{MAX_LONG_TIMEOUT_MS, MAX_TIMEOUT_MS, MAX_WAIT_MS};
 use raft_common::api::value::BytesAs;
 use raft_core::types::LogIndex;
 
 use super::problem::Problem;
 use crate::node::Consistency;
-
-/// The longest wait for a job.
-pub(crate) const MAX_WAIT_MS: u16 = 60_000;
 
 /// A query parameter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,6 +29,8 @@ pub(crate) enum Param {
     AfterBase64,
     /// As `After`, but a lease.
     AfterLease,
+    /// As `Since`, but for the changes of an object.
+    AfterRevision,
     Values,
     /// How many bytes of each binary value a listing returns.
     Truncate,
@@ -64,7 +63,7 @@ pub(crate) enum Param {
     /// As `Key`, but the name of a job queue.
     Queue,
     JobState,
-    /// How long to wait for a job.
+    /// How long to wait for a job or a change.
     WaitMs,
     /// Whether a consumer would only prefetch a job.
     Busy,
@@ -92,7 +91,7 @@ impl Param {
             Param::TimeoutMs | Param::LongTimeoutMs => "timeout_ms",
             Param::Prefix => "prefix",
             Param::Limit => "limit",
-            Param::After | Param::AfterLease => "after",
+            Param::After | Param::AfterLease | Param::AfterRevision => "after",
             Param::AfterBase64 => "after_base64",
             Param::Values => "values",
             Param::Truncate => "truncate",
@@ -256,7 +255,7 @@ impl Query {
             Param::To => self.to = Some(value.into_owned()),
             Param::Order => self.descending = is_second(param, &value, ["ascending", "descending"])?,
             Param::Count => self.count = switch(param, &value)?,
-            Param::Revision | Param::Since | Param::SinceSeq => {
+            Param::Revision | Param::Since | Param::SinceSeq | Param::AfterRevision => {
                 let revision = number(&value).ok_or_else(|| bad(param, &value, "a whole number"))?;
                 let slot = if param == Param::Revision { &mut self.revision } else { &mut self.since };
                 *slot = Some(LogIndex(revision));

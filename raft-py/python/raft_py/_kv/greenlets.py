@@ -31,7 +31,7 @@ _POLL_INTERVAL = 0.02
 _POLL_DURATION = 10.0
 # The calls that end with their caller's wait. All others complete: a time limit that passes during a
 # computation fires at the next switch, which is often in a cleanup, such as the release of a lock.
-_CANCELLABLE = ("watch", "wait_for_changes", "wait_for_jobs", "grant")
+_CANCELLABLE = ("watch", "wait_for_changes", "wait_for_jobs", "wait_for_object", "grant")
 # Holds the thread's `inbox`, and the only reference to its `results`, whose descriptors must close when the
 # thread ends. The hub and its suspended greenlets outlive the thread, and can keep the inbox alive.
 _thread_state = _threads.native_local()

@@ -1,6 +1,6 @@
 //! Describes the parameters, bodies and errors of each endpoint.
 
-use raft_common::api::protocol::{MAX_LEASE, MAX_LONG_TIMEOUT_MS, MAX_TIMEOUT_MS};
+use raft_common::api::protocol::{MAX_LEASE, MAX_LONG_TIMEOUT_MS, MAX_TIMEOUT_MS, MAX_WAIT_MS};
 use utoipa::openapi::path::{Operation, OperationBuilder, Parameter, ParameterBuilder, ParameterIn};
 use utoipa::openapi::request_body::RequestBodyBuilder;
 use utoipa::openapi::schema::{KnownFormat, ObjectBuilder, SchemaFormat, SchemaType, Type};
@@ -12,7 +12,7 @@ use crate::node::Key;
 use crate::node::access::RequiredAccess;
 use crate::server::endpoints::route::{BYTES, Content, JSON, Route, RouteFlag, RouteHandler, Schemas, refer};
 use crate::server::http::problem::{Code, PROBLEM_JSON};
-use crate::server::http::query::{MAX_WAIT_MS, Param};
+use crate::server::http::query::Param;
 
 /// Describes the operation of a route, and adds the schemas that it refers to.
 pub(super) fn describe(route: &Route, schemas: &mut Schemas) -> Operation {
@@ -261,6 +261,7 @@ fn query_parameter(param: Param, is_required: bool) -> Parameter {
                 Without either, the watch begins now.",
             whole_number(0, u64::MAX),
         ),
+        Param::AfterRevision => ("The revision from the last response.", whole_number(0, u64::MAX)),
         Param::On => {
             ("The object's name. Without it, the state machine that founded the cluster.", id_schema())
         }
