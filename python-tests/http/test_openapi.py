@@ -102,6 +102,24 @@ def test_responses_are_as_described(shared_cluster: Cluster, document: dict[str,
         check(document, "/api/queues/write", "post", http.post("/api/queues/write", {"queue": "q", **fields}))
     for path in ("/api/queues/wait", "/api/queues/counts", "/api/queues/jobs"):
         check(document, path, "get", http.get(f"{path}?queue=q"))
+    (job,) = http.post("/api/queues/put", {"queue": "r", "values": [1]}).ok()["ids"]
+    claimed = http.post("/api/queues/claim", {"queue": "r"})
+    check(document, "/api/queues/claim", "post", claimed)
+    claim = {"id": job, "token": claimed.ok()["jobs"][0]["token"]}
+    steps: dict[str, dict[str, Any]] = {
+        "report": {**claim, "progress": 1},
+        "ack": {**claim, "result": None},
+        "release": claim,
+        "cancel": {"id": job},
+        "put": {"values": [2]},
+        "failed/all": {"retry": True},
+    }
+    for step, body in steps.items():
+        check(
+            document, f"/api/queues/{step}", "post", http.post(f"/api/queues/{step}", {"queue": "r", **body})
+        )
+        check(document, "/api/queues/job", "get", http.get(f"/api/queues/job?queue=r&id={job}"))
+    check(document, "/api/queues/job", "get", http.get("/api/queues/job?queue=r&id=1"))
     check(document, "/api/snapshot", "post", http.post("/api/snapshot", {}))
     for node in shared_cluster:
         for path in ("/health", "/api/status", "/api/quota", "/api/why", "/api/history"):
@@ -157,6 +175,12 @@ BODIES: list[tuple[str, Any, bool]] = [
     ("/api/queues/write", {"queue": "q", "claim": {"ttl_ms": 9000}}, False),
     ("/api/queues/write", {"grant": {"lease": 0, "ttl_ms": 9000}}, False),
     ("/api/queues/write", {"txn": {"when": []}}, False),
+    ("/api/queues/put", {"queue": "q", "values": [None], "unique": "key", "period_ms": 1}, True),
+    ("/api/queues/put", {"queue": "", "values": [1]}, False),
+    ("/api/queues/claim", {"queue": "q", "max_attempts": None}, True),
+    ("/api/queues/claim", {"queue": "q", "max_attempts": 0}, False),
+    ("/api/queues/ack", {"queue": "q", "id": "1", "token": 1, "then": [{"delete": {"key": "k"}}]}, True),
+    ("/api/queues/ack", {"queue": "q", "id": "1", "token": 0}, False),
     ("/api/leases", {"ttl_ms": 9000}, True),
     ("/api/leases", {"ttl_ms": 9000, "lease": 0}, False),
     ("/api/members", {"node_id": "node_0", "priority": 0}, True),

@@ -162,6 +162,18 @@ wait_and_count([lambda: watch.next().value], lambda: True, lambda: client.set("k
 
 @pytest.mark.full
 @pytest.mark.parametrize("library", LIBRARIES)
+def test_a_wait_for_a_result_yields(node: RaftNode, library: str) -> None:
+    program = """
+queue = Queue(client, "jobs", ttl=3600)
+job_id = queue.put("report")
+green.spawn(lambda: queue.claim().ack(result="sent"))
+print(queue.result(job_id, TIMEOUT))
+"""
+    assert output_of(program, library, node) == ["sent"]
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("library", LIBRARIES)
 def test_a_killed_greenlet_takes_no_job(node: RaftNode, library: str) -> None:
     program = """
 queue = Queue(client, "jobs", ttl=3600)

@@ -31,6 +31,22 @@ from raft_py import RaftClient, RaftError, Tls
 ROOT = "the-first-token-of-all"
 ADMIN = {"authorization": f"Bearer {ROOT}"}
 
+
+def job_requests(queue: str) -> list[tuple[str, str, Any]]:
+    claim = {"id": "1", "token": 1}
+    bodies: list[tuple[str, dict[str, Any]]] = [
+        ("put", {"values": [1]}),
+        ("put", {"values": [1], "unique": "key"}),
+        ("claim", {}),
+        ("report", {**claim, "progress": 1}),
+        ("ack", {**claim, "result": 1}),
+        ("release", claim),
+        ("cancel", {"id": "1", "running": True}),
+        ("failed/all", {"retry": True}),
+    ]
+    return [("POST", f"/api/queues/{path}", {"queue": queue, **body}) for path, body in bodies]
+
+
 # What a caller needs: nothing, a role, or to be the member that the request names.
 ROUTES: dict[str, list[tuple[str, str, Any]]] = {
     "nothing": [
@@ -59,6 +75,7 @@ ROUTES: dict[str, list[tuple[str, str, Any]]] = {
         ("GET", "/api/queues/jobs?queue=app", None),
         ("GET", "/api/queues/counts?queue=app", None),
         ("GET", "/api/queues/wait?queue=app", None),
+        ("GET", "/api/queues/job?queue=app&id=1", None),
         ("GET", "/api/why", None),
         ("GET", "/api/history", None),
         ("GET", "/api/members", None),
@@ -80,6 +97,7 @@ ROUTES: dict[str, list[tuple[str, str, Any]]] = {
         ("POST", "/api/txn", {"then": [{"txn": {"else": [{"set": {"key": "app/k", "value": 1}}]}}]}),
         ("POST", "/api/queues/failed", {"queue": "app", "id": "1", "revision": 1, "retry": True}),
         ("POST", "/api/queues/write", {"queue": "app", "put": [{"value": 1}], "claim": {"limit": 1}}),
+        *job_requests("app"),
         ("POST", "/api/session", {}),
         ("POST", "/api/leases", {"ttl_ms": 600_000}),
         ("POST", "/api/leases/1/keep", None),
@@ -93,6 +111,7 @@ ROUTES: dict[str, list[tuple[str, str, Any]]] = {
         ("GET", "/api/queues/jobs?queue=other", None),
         ("GET", "/api/queues/counts?queue=other", None),
         ("GET", "/api/queues/wait?queue=other", None),
+        ("GET", "/api/queues/job?queue=other&id=1", None),
         ("GET", "/api/state_machine", None),
         ("GET", "/api/keys", None),
         ("GET", "/api/keys?prefix=ap", None),
@@ -102,6 +121,7 @@ ROUTES: dict[str, list[tuple[str, str, Any]]] = {
         ("POST", "/api/queues/failed", {"queue": "other", "id": "1", "revision": 1, "retry": False}),
         ("POST", "/api/queues/write", {"queue": "other"}),
         ("POST", "/api/queues/write", {"queue": "other", "claim": {"limit": 1}}),
+        *job_requests("other"),
         ("POST", "/api/set", {"key": "other", "value": 1}),
         ("POST", "/api/delete", {"prefix": ""}),
         ("POST", "/api/txn", {"then": [{"set": {"key": "app/k", "value": 1}}, {"get": {"key": "b"}}]}),

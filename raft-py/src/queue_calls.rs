@@ -12,7 +12,7 @@ use raft_common::api::job_queue;
 use raft_fork::sync::Mutex;
 use raft_node::blocking::{Failure, parse_transaction};
 use raft_node::core::kv::Transaction;
-use raft_node::queue::{FailedJob, PutOptions, Queue, QueueOptions};
+use raft_node::queue::{FailedJob, JobInfo, PutOptions, Queue, QueueOptions};
 use raft_node::store::{KeyValue, Store, Value};
 
 use crate::completion_queue::ToPyResult;
@@ -123,6 +123,19 @@ impl QueueCall {
         QueueCall::plain(async move |store| open(&store, &name).put_each(jobs).await)
     }
 
+    /// `period` is in seconds. The result is the ID.
+    #[staticmethod]
+    fn put_unique(name: Text, job: &NewJob, key: Option<Text>, period: Option<f64>) -> QueueCall {
+        let (value, mut options) = job.parts();
+        if let Some(key) = key {
+            options = options.unique(&key.0);
+        }
+        if let Some(period) = period {
+            options = options.period(duration(period));
+        }
+        QueueCall::plain(async move |store| open(&store, &name).put_with(value, options).await)
+    }
+
     /// `txn` is a body for `POST /api/txn`. The result is the ID, or `None` if the other branch ran.
     #[staticmethod]
     fn put_if(name: Text, txn: Text, when: bool, job: &NewJob) -> QueueCall {
@@ -145,8 +158,50 @@ impl QueueCall {
     }
 
     #[staticmethod]
-    fn cancel(name: Text, job: Text) -> QueueCall {
-        QueueCall::plain(async move |store| open(&store, &name).cancel(&job.0).await)
+    fn cancel(name: Text, job: Text, running: bool) -> QueueCall {
+        QueueCall::plain(async move |store| {
+            let queue = open(&store, &name);
+            if running { queue.cancel_running(&job.0).await } else { queue.cancel(&job.0).await }
+        })
+    }
+
+    /// The result has the fields of Python's `JobInfo`, or is `None`.
+    #[staticmethod]
+    fn job(name: Text, job: Text) -> QueueCall {
+        let queue = name.0.clone();
+        let work = async move |store| open(&store, &name).job(&job.0).await;
+        QueueCall::new(work, move |py, job| {
+            job.map(|job| job_info(py, &queue, job)).transpose()?.into_py_any(py)
+        })
+    }
+
+    /// Waits for the end of a job. The result has its state, its result, its error, and the message of the
+    /// exception to raise if it has no result.
+    #[staticmethod]
+    fn result(name: Text, job: Text, seconds: f64) -> QueueCall {
+        let key = [name.0.as_str(), job_queue::RESULTS, job.0.as_str()].concat();
+        let work = async move |store| {
+            let queue = open(&store, &name);
+            let info = queue.wait_for_job(&job.0, duration(seconds)).await?;
+            let state = info.as_ref().map(|info| info.state.as_str());
+            let error = info.as_ref().and_then(|info| info.error.clone());
+            Ok::<_, Failure>((state, error, queue.result_of(&job.0, info)))
+        };
+        QueueCall::new(work, move |py, (state, error, result)| match result {
+            Ok(result) => (state, from_value(py, &key, &result)?, error, "").into_py_any(py),
+            Err(failure) => (state, py.None(), error, failure.message).into_py_any(py),
+        })
+    }
+
+    /// The result is whether the job was held.
+    #[staticmethod]
+    fn report(job: &Job, progress: &Bound<'_, PyAny>) -> PyResult<QueueCall> {
+        let progress = to_value(progress)?;
+        let job = job.held();
+        Ok(QueueCall::plain(async move |_| match job {
+            Some(job) => job.report(progress).await,
+            None => Ok(false),
+        }))
     }
 
     /// The result is the number of waiting jobs, and the key of an item that is no job, if it has found one.
@@ -187,21 +242,28 @@ impl QueueCall {
         QueueCall { takes_jobs: true, ..call }
     }
 
-    /// `then` is a body for `POST /api/txn`. The result is whether the job was held, followed by the result
-    /// of [`QueueCall::try_claim`].
+    /// `then` is a body for `POST /api/txn`, and `result` has the seconds to keep it. The result of the call is
+    /// whether the job was held, followed by the result of [`QueueCall::try_claim`].
     #[staticmethod]
-    fn acknowledge(job: &Job, then: Option<Text>, claim_next: u32) -> QueueCall {
+    fn acknowledge(
+        job: &Job,
+        then: Option<Text>,
+        result: Option<(Bound<'_, PyAny>, f64)>,
+        claim_next: u32,
+    ) -> PyResult<QueueCall> {
+        let result =
+            result.map(|(value, keep)| to_value(&value).map(|it| (it, duration(keep)))).transpose()?;
         let warnings = job.warnings.clone();
         let job = job.held();
-        QueueCall::plain(async move |_| {
+        Ok(QueueCall::plain(async move |_| {
             let Some(job) = job else { return Ok((false, Vec::new(), Vec::new())) };
             let then = match then {
                 Some(then) => parse_transaction(&Bytes::from(then.0))?,
                 None => Transaction::new(Vec::new(), Vec::new(), Vec::new()),
             };
-            let (is_done, next) = job.ack_and_claim(then, None, claim_next).await?;
+            let (is_done, next) = job.ack_and_claim(then, result, claim_next).await?;
             Ok((is_done, Job::undelivered(next, &warnings), warnings.take_failed_ids()))
-        })
+        }))
     }
 
     /// The result has the IDs of the jobs that have become failed ones.
@@ -272,6 +334,16 @@ impl QueueCall {
     fn resolve_all_failed(name: Text, retry: bool) -> QueueCall {
         QueueCall::plain(async move |store| open(&store, &name).resolve_all_failed(retry).await)
     }
+}
+
+fn job_info(py: Python<'_>, queue: &str, job: JobInfo) -> PyResult<Py<PyAny>> {
+    let decode = |folder: &str, value: &Option<Value>| {
+        value.as_ref().map(|value| from_value(py, &[queue, folder, &job.id].concat(), value)).transpose()
+    };
+    let value = decode(job_queue::ITEMS, &job.value)?;
+    let progress = decode(job_queue::PROGRESS, &job.progress)?;
+    let result = decode(job_queue::RESULTS, &job.result)?;
+    (job.id, job.state.as_str(), value, job.attempt, progress, result, job.error).into_py_any(py)
 }
 
 fn failed_job(py: Python<'_>, job: FailedJob) -> PyResult<Py<PyAny>> {

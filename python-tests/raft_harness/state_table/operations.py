@@ -89,6 +89,13 @@ def python_queue(node, tag):
     queue.claim(REQUEST_TIMEOUT).ack()
 
 
+def python_job_result(node, tag):
+    queue = Queue(node.raft, tag)
+    job_id = queue.put("job", unique="key")
+    queue.claim(REQUEST_TIMEOUT).ack(result=tag)
+    assert queue.result(job_id, REQUEST_TIMEOUT) == tag
+
+
 def python_empty_queue(node, tag):
     queue = Queue(node.raft, tag)
     queue.counts()
@@ -127,6 +134,8 @@ PYTHON = {
     "lease": Operation(WRITES, python_lease, requests=3),
     "lock": Operation(WRITES, python_lock, requests=2),
     "queue": Operation(WRITES, python_queue, requests=3),
+    "job_result": Operation(WRITES | READS, python_job_result, requests=6),
+    "job": Operation(READS, lambda node, tag: Queue(node.raft, tag).job("1")),
     "empty_queue": Operation(READS, python_empty_queue, requests=2),
     "status": Operation(STATUS, lambda node, _: node.raft.status()),
 }
@@ -227,6 +236,15 @@ def http_queue(node, tag):
     assert [job["value"] for job in claimed["jobs"]] == ["job"]
 
 
+def http_job(node, tag):
+    node.request("POST", "/api/queues/put", {"queue": tag, "values": ["job"]})
+    (job,) = node.request("POST", "/api/queues/claim", {"queue": tag}).json()["jobs"]
+    node.request(
+        "POST", "/api/queues/ack", {"queue": tag, "id": job["id"], "token": job["token"], "result": 1}
+    )
+    assert node.request("GET", "/api/queues/job", queue=tag, id=job["id"]).json()["state"] == "done"
+
+
 HTTP = {
     "propose": http_write("notes"),
     "propose_on_disk": http_write("rows"),
@@ -241,6 +259,7 @@ HTTP = {
     "watch": Operation(WRITES | READS, http_watch, requests=2),
     "lease": Operation(WRITES, http_lease, requests=3),
     "queue": Operation(WRITES | READS, http_queue, requests=3),
+    "job": Operation(WRITES | READS, http_job, requests=4),
     "queue_wait": http_get(READS, "/api/queues/wait?queue=empty&wait_ms=10"),
     "queue_counts": http_get(READS, "/api/queues/counts?queue=empty"),
     "status": http_get(STATUS, "/api/status"),

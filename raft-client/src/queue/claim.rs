@@ -11,11 +11,27 @@ use tokio::time::{Instant, sleep};
 use super::transactions::empty;
 use super::wait::{deadline_after, time_until};
 use super::write::{Outcome, QueueWrite};
-use super::{Job, Queue, QueueWarning, RETRY_DELAY};
+use super::{Job, Queue, QueueOptions, QueueWarning, RETRY_DELAY};
 use crate::store::millis;
 
 /// The pause between attempts to claim a job while the store's reserve for claims is used up.
 const FULL_STORE_DELAY: Duration = Duration::from_millis(250);
+
+impl QueueOptions {
+    /// Returns the store's request for up to `limit` jobs.
+    #[doc(hidden)]
+    pub fn claim(&self, limit: u32) -> Result<Claim, Failure> {
+        self.check()?;
+        if limit == 0 {
+            return Err(Failure::bad_request("the number of jobs to claim is 0: it must be at least 1"));
+        }
+        let ttl_ms = Some(millis(self.ttl)?);
+        let max_attempts = self.max_attempts;
+        // With a single attempt, a crash would fail the jobs of a batch that have not run.
+        let max_jobs = if max_attempts == Some(1) { 1 } else { Claim::MAX_JOBS as u32 };
+        Ok(Claim { limit: limit.min(max_jobs), ttl_ms, max_attempts })
+    }
+}
 
 impl Queue {
     /// Claims the oldest waiting job. Waits if there is none, or the cluster is unavailable. Returns `None`
@@ -44,14 +60,7 @@ impl Queue {
     }
 
     pub(super) fn claim_request(&self, limit: u32) -> Result<QueueWrite, Failure> {
-        if limit == 0 {
-            return Err(Failure::bad_request("the number of jobs to claim is 0: it must be at least 1"));
-        }
-        let ttl_ms = Some(millis(self.options().ttl)?);
-        let max_attempts = self.options().max_attempts;
-        // With a single attempt, a crash would fail the jobs of a batch that have not run.
-        let max_jobs = if max_attempts == Some(1) { 1 } else { Claim::MAX_JOBS as u32 };
-        Ok(QueueWrite::Claim(Claim { limit: limit.min(max_jobs), ttl_ms, max_attempts }))
+        self.options().claim(limit).map(QueueWrite::Claim)
     }
 
     /// Sends a claim, and ends the caller's turn.

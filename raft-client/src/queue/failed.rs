@@ -3,17 +3,17 @@
 use std::collections::BTreeMap;
 
 use raft_common::api::job_queue::{
-    ERRORS, FAILED_BYTES_PER_WRITE, FAILED_JOBS_PER_WRITE, is_failed_job, resolve_failed_job,
+    ERRORS, FAILED_BYTES_PER_WRITE, FAILED_JOBS_PER_WRITE, failed_job_removal, is_failed_job,
 };
+use raft_common::api::requests::transaction_body;
 use raft_common::failure::{Failure, FailureCode};
 use raft_core::kv::job_keys::{FAILED, is_job_id};
-use raft_core::kv::{Condition, Transaction};
+use raft_core::kv::{Condition, OperationResult, Transaction};
 
+use super::access::QueueAccess;
 use super::transactions::run_all;
-use super::write::TransactionResponse;
 use super::{Queue, parse_id};
-use crate::client::backend::responses;
-use crate::store::{KeyValue, KeyValueExt as _, Range, Request, prefix};
+use crate::store::{KeyValue, KeyValueExt as _, Range, prefix};
 
 /// A job that has reached `max_attempts`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -95,44 +95,61 @@ impl Queue {
         }
         Ok(())
     }
+}
 
-    /// Retries or discards the jobs that are unchanged, and counts them.
-    async fn resolve(&self, jobs: Vec<(String, KeyValue)>, retry: bool) -> Result<u64, Failure> {
-        let mut resolved = 0;
-        let mut batch = Vec::new();
-        let mut bytes = 0;
-        for (id, entry) in jobs {
-            let body = resolve_failed_job(self.name(), &id, entry.revision.0, entry.value.filter(|_| retry))?;
-            if batch.len() == FAILED_JOBS_PER_WRITE || bytes + body.len() > FAILED_BYTES_PER_WRITE {
-                resolved += self.count_successes(&std::mem::take(&mut batch)).await?;
-                bytes = 0;
-            }
-            bytes += body.len();
-            batch.push(body);
+/// Retries or discards those of these failed jobs that are unchanged, and counts them.
+pub async fn resolve_failed_jobs(
+    queue: &impl QueueAccess,
+    jobs: Vec<(String, KeyValue)>,
+    retry: bool,
+) -> Result<u64, Failure> {
+    let mut resolved = 0;
+    let mut batch = Vec::new();
+    let mut bytes = 0;
+    for (id, entry) in jobs {
+        let txn =
+            failed_job_removal(queue.queue_name(), &id, entry.revision.0, entry.value.filter(|_| retry));
+        let size = transaction_body(&txn)?.len();
+        if batch.len() == FAILED_JOBS_PER_WRITE || bytes + size > FAILED_BYTES_PER_WRITE {
+            resolved += count_successes(queue, std::mem::take(&mut batch)).await?;
+            bytes = 0;
         }
-        Ok(resolved + self.count_successes(&batch).await?)
+        bytes += size;
+        batch.push(txn);
     }
+    Ok(resolved + count_successes(queue, batch).await?)
+}
 
-    /// Runs independent transactions, with one write if possible, and counts those whose conditions held.
-    async fn count_successes(&self, bodies: &[String]) -> Result<u64, Failure> {
-        if bodies.len() > 1 {
-            let json = format!(r#"{{"then":[{{"txn":{}}}]}}"#, bodies.join(r#"},{"txn":"#));
-            match self.store.request(Request::Post { path: "/api/txn", json: &json }).await {
-                // In a full store, only the deletes of an outer transaction make space for its writes.
-                Err(failure) if failure.code == FailureCode::TooLarge => {}
-                response => {
-                    let results: Vec<TransactionResponse> = responses::field(&response?.into(), "results")?;
-                    return Ok(results.iter().filter(|result| result.succeeded).count() as u64);
-                }
-            }
+/// Runs independent transactions, with one write if possible, and counts those whose conditions held.
+async fn count_successes(queue: &impl QueueAccess, batch: Vec<Transaction>) -> Result<u64, Failure> {
+    if batch.len() > 1 {
+        let all = run_all(batch.clone());
+        match queue.run(&all).await {
+            // In a full store, only the deletes of an outer transaction make space for its writes.
+            Err(failure) if failure.code == FailureCode::TooLarge => {}
+            written => return Ok(count_outer_successes(&written?.0.results)),
         }
-        let mut successes = 0;
-        for json in bodies {
-            let response = self.store.request(Request::Post { path: "/api/txn", json }).await?;
-            successes += u64::from(responses::parse::<TransactionResponse>(response.as_bytes())?.succeeded);
-        }
-        Ok(successes)
     }
+    let mut successes = 0;
+    for txn in &batch {
+        successes += u64::from(queue.run(txn).await?.0.succeeded);
+    }
+    Ok(successes)
+}
+
+/// Counts the nested transactions whose conditions held, but not those within them.
+fn count_outer_successes(results: &[OperationResult]) -> u64 {
+    let mut successes = 0;
+    let mut inner_results = 0_u32;
+    for result in results {
+        let is_outer = inner_results == 0;
+        inner_results = inner_results.saturating_sub(1);
+        if let OperationResult::Transacted { succeeded, operations } = result {
+            inner_results += operations;
+            successes += u64::from(is_outer && *succeeded);
+        }
+    }
+    successes
 }
 
 /// For the bindings.
@@ -158,12 +175,12 @@ impl Queue {
             let entry = entry.filter(|entry| revision.is_none_or(|revision| entry.revision.0 == revision));
             entries.extend(entry.map(|entry| (id, entry)));
         }
-        self.resolve(entries, retry).await
+        resolve_failed_jobs(self, entries, retry).await
     }
 
     /// Retries or discards all failed jobs, and counts them.
     pub async fn resolve_all_failed(&self, retry: bool) -> Result<u64, Failure> {
         let jobs = self.failed().await?.into_iter().map(|job| (job.id, job.entry)).collect();
-        self.resolve(jobs, retry).await
+        resolve_failed_jobs(self, jobs, retry).await
     }
 }

@@ -3,16 +3,19 @@
 use std::fmt;
 use std::time::Duration;
 
-use raft_common::api::job_queue::{ERRORS, PROGRESS, RESULTS, is_delay};
+use raft_common::api::job_queue::{ERRORS, PROGRESS, RESULTS, is_current_progress, is_delay};
 use raft_common::api::value::{self, BytesAs};
-use raft_common::failure::{Failure, FailureCode, FailureReason};
+use raft_common::failure::{Failure, FailureCode, FailureReason, omitted_read};
 use raft_core::kv::job_keys::{ATTEMPTS, CLAIMS, FAILED, ITEMS};
 use raft_core::kv::{Keys, Listing, ListingContent, Operation, OperationResult, Transaction};
 use tokio::time::{Instant, sleep, timeout_at};
 
+use super::access::QueueAccess;
+use super::failed::error_of;
+use super::transactions::JobKeys;
 use super::wait::{MIN_REQUEST_TIMEOUT, deadline_after, time_until};
 use super::{Queue, RETRY_DELAY, parse_id};
-use crate::store::{KeyValue, KeyValueExt as _, Revision, Value, WatchRequest};
+use crate::store::{KeyValue, KeyValueExt as _, Revision, Value};
 
 /// The folders that describe a job. A response omits what follows its first 8 MiB, so the values come last.
 const FOLDERS: [&str; 7] = [CLAIMS, ATTEMPTS, ERRORS, PROGRESS, RESULTS, FAILED, ITEMS];
@@ -136,14 +139,14 @@ impl StoredJob {
             JobState::Done => info.result = self.result?.value,
             JobState::Failed => {
                 let failed = self.failed?;
-                info.error = super::failed::error_of(&failed, self.error);
+                info.error = error_of(&failed, self.error);
                 info.value = failed.value;
             }
             JobState::Waiting | JobState::Delayed | JobState::Running => {
                 info.attempt = self.attempt();
                 info.value = self.item?.value;
                 let lease = self.claim.and_then(|claim| claim.lease);
-                let progress = self.progress.filter(|progress| lease.is_some() && progress.lease == lease);
+                let progress = self.progress.filter(|progress| is_current_progress(progress.lease, lease));
                 info.progress = progress.and_then(|progress| progress.value);
             }
         }
@@ -155,8 +158,7 @@ impl Queue {
     /// Reads a job. Returns `None` if it was cancelled, discarded or acknowledged without a result, or if its
     /// result has expired.
     pub async fn job(&self, id: &str) -> Result<Option<JobInfo>, Failure> {
-        let id = parse_id(id)?;
-        Ok(self.read_job(&id).await?.into_info(&id))
+        self.wait_for_job(id, Duration::ZERO).await
     }
 
     /// Waits until a job has failed, is done or is gone, and then reads it as [`Queue::job`] does. At the
@@ -165,27 +167,8 @@ impl Queue {
     /// # Errors
     /// An outage is an error only at the timeout.
     pub async fn wait_for_job(&self, id: &str, timeout: Duration) -> Result<Option<JobInfo>, Failure> {
-        let id = parse_id(id)?;
-        let deadline = deadline_after(timeout);
-        loop {
-            let limit = time_until(deadline).max(MIN_REQUEST_TIMEOUT).min(self.store.timeout());
-            let is_last = Instant::now() >= deadline;
-            let read = match timeout.is_zero() {
-                true => self.read_job(&id).await,
-                false => self.with_timeout(limit).read_job(&id).await,
-            };
-            let waited = match read {
-                Ok(job) if is_last || job.item.is_none() => return Ok(job.into_info(&id)),
-                Ok(job) => timeout_at(deadline, self.item_changed(&id, job.revision)).await.unwrap_or(Ok(())),
-                Err(failure) if Instant::now() >= deadline => return Err(failure),
-                Err(failure) => Err(failure),
-            };
-            match waited {
-                Ok(()) => {}
-                Err(failure) if may_read_again(&failure) => sleep(RETRY_DELAY).await,
-                Err(failure) => return Err(failure),
-            }
-        }
+        self.check()?;
+        wait_for_job(self, id, timeout).await
     }
 
     /// Waits for the result that a consumer passes to [`Job::ack_with`](super::Job::ack_with).
@@ -201,64 +184,91 @@ impl Queue {
     /// Returns what [`Queue::result`] does after a wait with this outcome.
     #[doc(hidden)]
     pub fn result_of(&self, id: &str, job: Option<JobInfo>) -> Result<Value, Failure> {
-        let subject = format!("job {id} of the queue {}", self.name());
-        let ended =
-            |reason, message: String| Failure::new(FailureCode::ConditionFailed, message).with_reason(reason);
+        let Some(job) = job else { return Err(job_not_found(self.name(), id)) };
+        let subject = || format!("job {id} of the queue {}", self.name());
         match job {
-            Some(JobInfo { result: Some(result), .. }) => Ok(result),
-            Some(JobInfo { state: JobState::Failed, error, .. }) => {
+            JobInfo { result: Some(result), .. } => Ok(result),
+            JobInfo { state: JobState::Failed, error, .. } => {
                 // The quotes keep a consumer's text on one line.
                 let error = error.map_or_else(|| "no error was recorded".into(), |it| format!("{it:?}"));
-                Err(ended(FailureReason::JobFailed, format!("{subject} has failed: {error}")))
+                let message = format!("{} has failed: {error}", subject());
+                Err(Failure::new(FailureCode::ConditionFailed, message).with_reason(FailureReason::JobFailed))
             }
-            Some(JobInfo { state, .. }) => {
-                Err(Failure::new(FailureCode::Timeout, format!("timed out: {subject} is still {state}")))
-            }
-            None => {
-                let why = "it was cancelled, discarded or acknowledged without a result, or that has expired";
-                Err(ended(FailureReason::JobNotFound, format!("there is no {subject}: {why}")))
+            JobInfo { state, .. } => {
+                Err(Failure::new(FailureCode::Timeout, format!("timed out: {} is still {state}", subject())))
             }
         }
     }
+}
 
-    pub(super) async fn read_job(&self, id: &str) -> Result<StoredJob, Failure> {
-        let (keys, revision) = self.read_keys(id, FOLDERS, ListingContent::Values).await?;
-        let [claim, attempts, error, progress, result, failed, item] = keys;
-        Ok(StoredJob { claim, attempts, error, progress, result, failed, item, revision })
+/// Returns the failure for a job of which nothing is stored.
+#[must_use]
+pub fn job_not_found(queue: &str, id: &str) -> Failure {
+    let message = format!(
+        "the queue {queue} has no job {id}: it was cancelled, discarded or acknowledged without a result, or \
+         its result has expired"
+    );
+    Failure::new(FailureCode::ConditionFailed, message).with_reason(FailureReason::JobNotFound)
+}
+
+/// As [`Queue::wait_for_job`].
+pub async fn wait_for_job(
+    queue: &impl QueueAccess,
+    id: &str,
+    timeout: Duration,
+) -> Result<Option<JobInfo>, Failure> {
+    let id = &parse_id(id)?;
+    if timeout.is_zero() {
+        return Ok(read_job(queue, id).await?.into_info(id));
     }
-
-    /// Reads a job's keys in these folders, with one request and no log entry.
-    pub(super) async fn read_keys<const N: usize>(
-        &self,
-        id: &str,
-        folders: [&str; N],
-        show: ListingContent,
-    ) -> Result<([Option<KeyValue>; N], Revision), Failure> {
-        self.check()?;
-        let read = |folder| {
-            let keys = Keys::One(self.keys(id).of(folder));
-            Operation::Get(Listing { keys, descending: false, limit: 1, show })
+    // Every end of a job deletes its item.
+    let item = JobKeys { queue: queue.queue_name(), id }.of(ITEMS);
+    let deadline = deadline_after(timeout);
+    loop {
+        let left = time_until(deadline);
+        let waited = match read_job(&queue.limited(left.max(MIN_REQUEST_TIMEOUT)), id).await {
+            Ok(job) if left.is_zero() || job.item.is_none() => return Ok(job.into_info(id)),
+            Ok(job) => {
+                timeout_at(deadline, queue.changed(item.clone(), job.revision)).await.unwrap_or(Ok(()))
+            }
+            Err(failure) if Instant::now() >= deadline => return Err(failure),
+            Err(failure) => Err(failure),
         };
-        let txn = Transaction::new(Vec::new(), folders.map(read).into(), Vec::new());
-        let (result, revision) = self.transact(&txn, None).await?;
-        if result.first_omitted_read().is_some() {
-            return Err(raft_common::failure::omitted_read(false));
+        match waited {
+            Ok(()) => {}
+            Err(failure) if may_read_again(&failure) => sleep(RETRY_DELAY).await,
+            Err(failure) => return Err(failure),
         }
-        let mut results = result.results.into_iter();
-        let keys = folders.map(|_| match results.next() {
-            Some(OperationResult::Got(mut page)) => page.items.pop(),
-            _ => None,
-        });
-        Ok((keys, revision))
     }
+}
 
-    /// Every end of a job deletes its item.
-    async fn item_changed(&self, id: &str, since: Revision) -> Result<(), Failure> {
-        let keys = Keys::One(self.keys(id).of(ITEMS));
-        let mut watch =
-            self.store.watch_with(WatchRequest { keys, since: Some(since), previous: false }).await?;
-        watch.next().await.transpose().map(drop)
+pub(super) async fn read_job(queue: &impl QueueAccess, id: &str) -> Result<StoredJob, Failure> {
+    let (keys, revision) = read_keys(queue, id, FOLDERS, ListingContent::Values).await?;
+    let [claim, attempts, error, progress, result, failed, item] = keys;
+    Ok(StoredJob { claim, attempts, error, progress, result, failed, item, revision })
+}
+
+/// Reads a job's keys in these folders, with one request and no log entry.
+pub(super) async fn read_keys<const N: usize>(
+    queue: &impl QueueAccess,
+    id: &str,
+    folders: [&'static str; N],
+    show: ListingContent,
+) -> Result<([Option<KeyValue>; N], Revision), Failure> {
+    let keys = JobKeys { queue: queue.queue_name(), id };
+    let reads = folders.map(|folder| {
+        Operation::Get(Listing { keys: Keys::One(keys.of(folder)), descending: false, limit: 1, show })
+    });
+    let (result, revision) = queue.run(&Transaction::new(Vec::new(), reads.into(), Vec::new())).await?;
+    if result.first_omitted_read().is_some() {
+        return Err(omitted_read(false));
     }
+    let mut results = result.results.into_iter();
+    let entries = folders.map(|_| match results.next() {
+        Some(OperationResult::Got(mut page)) => page.items.pop(),
+        _ => None,
+    });
+    Ok((entries, revision))
 }
 
 /// Whether a wait continues with another read. A node may have forgotten the revision of the last one, and a

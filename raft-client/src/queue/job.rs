@@ -359,7 +359,7 @@ fn begin_release(
     let own = Arc::clone(delivery);
     delivery.queue.detach(|_, caller| async move {
         // The write is conditional, so it can be repeated whatever its outcome.
-        repeat_in_outage(&caller, |_| true, || async { own.release(&release).await.map(drop) }).await?;
+        repeat_in_outage(&caller, |_| true, || own.release(&release)).await?;
         if let Some(lease) = lease {
             lease.registration().forget();
         }

@@ -17,6 +17,7 @@
 //! # }
 //! ```
 
+mod access;
 mod cancel;
 mod claim;
 mod failed;
@@ -37,9 +38,10 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use raft_common::failure::{Failure, FailureCode};
+use raft_common::api::job_queue::check_name;
+use raft_common::failure::Failure;
 use raft_common::job_waits::QueueWaits;
-use raft_core::kv::job_keys::{MAX_NAME_LEN, is_job_id, job_id};
+use raft_core::kv::job_keys::{is_job_id, job_id};
 use serde::Deserialize;
 
 use crate::client::backend::responses;
@@ -52,7 +54,18 @@ pub use jobs::Jobs;
 pub use put::{PreparedPut, PutOptions};
 use transactions::{JobKeys, delay_of};
 #[doc(hidden)]
-pub use {remote_claim::RemoteClaim, removed::RemovedJob, settle::Settlement};
+pub use {removed::RemovedJob, settle::Settlement};
+
+/// The steps that a node's HTTP endpoints share with [`Queue`].
+#[doc(hidden)]
+pub mod steps {
+    pub use super::access::QueueAccess;
+    pub use super::cancel::{cancellation, has_cancelled};
+    pub use super::failed::resolve_failed_jobs;
+    pub use super::info::{job_not_found, wait_for_job};
+    pub use super::remote_claim::RemoteClaim;
+    pub use super::unique::put_unique;
+}
 
 const LOG_TARGET: &str = "raft_node::queue";
 /// The pause before a request is repeated in an outage.
@@ -128,6 +141,16 @@ impl QueueOptions {
     /// must not block.
     pub fn on_warning(self, handler: Arc<dyn Fn(QueueWarning) + Send + Sync>) -> QueueOptions {
         QueueOptions { on_warning: Some(WarningHandler(handler)), ..self }
+    }
+}
+
+impl QueueOptions {
+    fn check(&self) -> Result<(), Failure> {
+        if self.max_attempts == Some(0) {
+            return Err(Failure::bad_request("max_attempts is 0: it must be at least 1, or None"));
+        }
+        millis(self.ttl)?;
+        delay_of(self.retry_delay).map(drop)
     }
 }
 
@@ -228,19 +251,8 @@ impl Queue {
     /// Validates the name and the options.
     #[doc(hidden)]
     pub fn check(&self) -> Result<(), Failure> {
-        let length = self.name().len();
-        if length == 0 {
-            return Err(Failure::bad_request("the queue's name is empty: pass a name such as \"mail\""));
-        }
-        if length > MAX_NAME_LEN {
-            let message = format!("the queue's name has {length} bytes: at most {MAX_NAME_LEN} are accepted");
-            return Err(Failure::new(FailureCode::TooLarge, message));
-        }
-        if self.options().max_attempts == Some(0) {
-            return Err(Failure::bad_request("max_attempts is 0: it must be at least 1, or None"));
-        }
-        millis(self.options().ttl)?;
-        delay_of(self.options().retry_delay).map(drop)
+        check_name(self.name())?;
+        self.options().check()
     }
 
     fn warn(&self, warning: QueueWarning) {

@@ -8,7 +8,7 @@ use raft_core::kv::{Block, Branch, NewJob, Operation, Transaction};
 
 use super::Queue;
 use super::transactions::{DueKey, JobKeys, delay_of, empty, operation_json};
-use super::unique::KeyHash;
+use super::unique::{KeyHash, put_unique};
 use super::write::QueueWrite;
 use crate::store::{IntoValue, Op, Value, validated};
 
@@ -18,8 +18,8 @@ use crate::store::{IntoValue, Op, Value, validated};
 pub struct PutOptions {
     delay: Duration,
     priority: u8,
-    unique: Option<KeyHash>,
-    period: Option<Duration>,
+    pub(super) unique: Option<KeyHash>,
+    pub(super) period: Option<Duration>,
 }
 
 impl PutOptions {
@@ -46,7 +46,13 @@ impl PutOptions {
         PutOptions { priority, ..self }
     }
 
-    fn job(self, value: impl IntoValue) -> Result<NewJob, Failure> {
+    pub(super) fn without_key(self) -> PutOptions {
+        PutOptions { unique: None, period: None, ..self }
+    }
+
+    /// Returns the store's request for a job that is not unique.
+    #[doc(hidden)]
+    pub fn job(self, value: impl IntoValue) -> Result<NewJob, Failure> {
         if self.unique.is_some() {
             return Err(Failure::bad_request("this call cannot add unique jobs: put each one by itself"));
         }
@@ -108,12 +114,11 @@ impl Queue {
 
     /// As [`Queue::put`], with options.
     pub async fn put_with(&self, value: impl IntoValue, options: PutOptions) -> Result<String, Failure> {
-        let Some(key) = options.unique else { return self.put_one(options.job(value)?).await };
-        let job = PutOptions { unique: None, period: None, ..options }.job(value)?;
-        match options.period {
-            Some(period) => Box::pin(self.put_periodic(&job, key, period)).await,
-            None => Box::pin(self.put_unique(&job, key)).await,
+        if options.unique.is_none() {
+            return self.put_one(options.job(value)?).await;
         }
+        self.check()?;
+        Box::pin(put_unique(self, value.into_value()?, options)).await
     }
 
     /// Adds all jobs in order, or none of them, and returns their IDs.
@@ -138,7 +143,7 @@ impl Queue {
         let job = options.job(value)?;
         let id = self.reserve_id(job.priority).await?;
         // A retried transaction must neither replace the claim of the running job, nor repeat the failed one.
-        let conditions = self.is_free(&id).into();
+        let conditions = self.keys(&id).are_free().into();
         let block = Block { conditions, then: store_job(self.keys(&id), &job), otherwise: Vec::new() };
         Ok(PreparedPut { id, block })
     }

@@ -106,7 +106,7 @@ impl Queue {
             let write = QueueWrite::Claim(Claim { limit: 1, ttl_ms: None, max_attempts: None });
             let job = queue.take(&write, &|failure| caller.report(Err(failure))).await?.taken.pop();
             if let Some(job) = job.as_ref().filter(|job| unique_key(queue.name(), &job.id).is_some()) {
-                let mut txn = Transaction::new(queue.is_free(&job.id).into(), Vec::new(), Vec::new());
+                let mut txn = Transaction::new(queue.keys(&job.id).are_free().into(), Vec::new(), Vec::new());
                 delete_unique_key(&mut txn, queue.name(), &job.id);
                 // A key without its job blocks nothing, so the caller gets the job even if this fails.
                 let _ = Box::pin(queue.transact(&txn, None)).await;

@@ -7,10 +7,11 @@ use raft_common::api::job_queue::{ERRORS, PROGRESS, RESULTS, delete_unique_key};
 use raft_common::backend::OUTCOME_PERIOD;
 use raft_common::failure::{Failure, FailureCode};
 use raft_core::kv::job_keys::{ATTEMPTS, CLAIMS, DUE, FAILED, ITEMS};
-use raft_core::kv::{Attach, Condition, Delay, MAX_TTL, Operand, Operation, Set, Transaction, Value};
+use raft_core::kv::{Attach, Condition, Delay, Operand, Operation, Set, Transaction, Value};
 use tokio::time::{Instant, sleep};
 
-use super::transactions::{DueKey, JobKeys, delay_of, equals, nest, run_all, text};
+use super::access::QueueAccess;
+use super::transactions::{DueKey, JobKeys, checked_millis, delay_of, equals, or_else, run_all, text};
 use super::write::{Caller, TakenJob};
 use super::{Job, Queue, QueueWarning, RETRY_DELAY};
 use crate::store::Store;
@@ -20,8 +21,8 @@ const MAX_ERROR_CHARS: usize = 1000;
 
 /// One delivery of a job.
 #[derive(Debug)]
-pub(super) struct Delivery {
-    pub(super) queue: Queue,
+pub(super) struct Delivery<Q = Queue> {
+    pub(super) queue: Q,
     pub(super) job: TakenJob,
     /// Whether it may have a key for its progress. Other jobs do not pay for deleting that.
     has_reported: AtomicBool,
@@ -39,18 +40,18 @@ pub(super) enum Release {
     },
 }
 
-impl Delivery {
-    pub(super) fn new(queue: &Queue, job: TakenJob) -> Delivery {
+impl<Q: QueueAccess> Delivery<Q> {
+    pub(super) fn new(queue: &Q, job: TakenJob) -> Delivery<Q> {
         Delivery { queue: queue.clone(), job, has_reported: false.into() }
     }
 
     /// For a claim whose consumer is another process, which may have reported.
-    pub(super) fn remote(queue: &Queue, job: TakenJob) -> Delivery {
+    pub(super) fn remote(queue: &Q, job: TakenJob) -> Delivery<Q> {
         Delivery { has_reported: true.into(), ..Delivery::new(queue, job) }
     }
 
     pub(super) fn keys(&self) -> JobKeys<'_> {
-        self.queue.keys(&self.job.id)
+        JobKeys { queue: self.queue.queue_name(), id: &self.job.id }
     }
 
     pub(super) fn guard(&self) -> Condition {
@@ -80,7 +81,7 @@ impl Delivery {
     /// As [`Delivery::end_if`], for operations after which the job is neither queued nor failed.
     fn remove_if(&self, conditions: Vec<Condition>, then: Vec<Operation>) -> Transaction {
         let mut txn = self.end_if(conditions, then);
-        delete_unique_key(&mut txn, self.queue.name(), &self.job.id);
+        delete_unique_key(&mut txn, self.queue.queue_name(), &self.job.id);
         txn
     }
 
@@ -93,17 +94,13 @@ impl Delivery {
     ) -> Result<Transaction, Failure> {
         let mut own = self.guarded(self.removal()).blocks.swap_remove(0);
         if let Some((result, keep)) = result {
-            if !(Duration::from_millis(1)..=MAX_TTL).contains(&keep) {
-                let message =
-                    format!("the time to keep the result is {keep:?}: it must be from 1 ms to 10 years");
-                return Err(Failure::bad_request(message));
-            }
-            own.then.push(self.keys().set(RESULTS, result, Some(keep.as_millis() as u64)));
+            let keep_ms = checked_millis("the time to keep the result", keep)?;
+            own.then.push(self.keys().set(RESULTS, result, Some(keep_ms)));
         }
         let root = then.blocks.first_mut().ok_or_else(|| Failure::bad_request("the transaction is empty"))?;
         own.then.append(&mut root.then);
         *root = own;
-        delete_unique_key(&mut then, self.queue.name(), &self.job.id);
+        delete_unique_key(&mut then, self.queue.queue_name(), &self.job.id);
         Ok(then)
     }
 
@@ -121,7 +118,7 @@ impl Delivery {
         // With the second condition, a full store accepts a short value, as it does a claim.
         let conditions = vec![self.guard(), Condition::present(keys.of(ITEMS))];
         let txn = Transaction::new(conditions, vec![Operation::Set(set)], Vec::new());
-        Ok(self.queue.transact(&txn, None).await?.0.succeeded)
+        Ok(self.queue.run(&txn).await?.0.succeeded)
     }
 
     /// Ends the claim, and counts the attempt.
@@ -146,19 +143,15 @@ impl Delivery {
         txn
     }
 
+    fn is_last(&self, max_attempts: Option<u32>) -> bool {
+        max_attempts.is_some_and(|max| self.job.attempt >= u64::from(max))
+    }
+
     /// Returns false if the claim was lost.
-    pub(super) async fn release(&self, release: &Release) -> Result<bool, Failure> {
-        let max_attempts = self.queue.options().max_attempts;
-        let is_last = max_attempts.is_some_and(|max| self.job.attempt >= u64::from(max));
+    pub(super) async fn end(&self, release: &Release, max_attempts: Option<u32>) -> Result<bool, Failure> {
         let queue = &self.queue;
         match release {
-            Release::Counted { error, .. } if is_last => {
-                let has_failed = self.fail(error.as_deref()).await?;
-                if has_failed {
-                    queue.warn(QueueWarning::Failed { id: self.job.id.clone() });
-                }
-                Ok(has_failed)
-            }
+            Release::Counted { error, .. } if self.is_last(max_attempts) => self.fail(error.as_deref()).await,
             Release::Counted { delay, .. } => write_delays(queue, |due| self.requeue(*delay, due)).await,
             Release::Uncounted { delay } => write_delays(queue, |due| self.postpone(*delay, due)).await,
         }
@@ -173,13 +166,25 @@ impl Delivery {
             let error: String = error.chars().take(MAX_ERROR_CHARS).collect();
             let mut txn = plain.clone();
             txn.blocks[0].then.push(keys.set(ERRORS, text(&error), None));
-            match self.queue.transact(&txn, None).await {
+            match self.queue.run(&txn).await {
                 // A full store has no space for the error.
                 Err(failure) if failure.code == FailureCode::TooLarge => {}
                 written => return Ok(written?.0.succeeded),
             }
         }
-        Ok(self.queue.transact(&plain, None).await?.0.succeeded)
+        Ok(self.queue.run(&plain).await?.0.succeeded)
+    }
+}
+
+impl Delivery {
+    /// As [`Delivery::end`], with the queue's options.
+    pub(super) async fn release(&self, release: &Release) -> Result<(), Failure> {
+        let max_attempts = self.queue.options().max_attempts;
+        let was_held = self.end(release, max_attempts).await?;
+        if was_held && matches!(release, Release::Counted { .. }) && self.is_last(max_attempts) {
+            self.queue.warn(QueueWarning::Failed { id: self.job.id.clone() });
+        }
+        Ok(())
     }
 
     /// Puts the job behind all others of a priority, with a new ID.
@@ -189,16 +194,17 @@ impl Delivery {
         let mut then = self.removal();
         then.extend([new.set(ITEMS, self.job.value.clone(), None), new.set_attempts(self.job.attempt)]);
         let txn = self.remove_if(vec![self.guard(), self.is_same_item()], then);
-        self.queue.transact(&txn, None).await.map(drop)
+        self.queue.run(&txn).await.map(drop)
     }
 }
 
 /// Runs a transaction that may delay jobs, also in a full store. Returns whether its conditions held.
-async fn write_delays(queue: &Queue, txn: impl Fn(DueKey) -> Transaction) -> Result<bool, Failure> {
-    let written = match queue.transact(&txn(DueKey::Written), None).await {
-        Err(failure) if failure.code == FailureCode::TooLarge => {
-            queue.transact(&txn(DueKey::Omitted), None).await
-        }
+async fn write_delays(
+    queue: &impl QueueAccess,
+    txn: impl Fn(DueKey) -> Transaction,
+) -> Result<bool, Failure> {
+    let written = match queue.run(&txn(DueKey::Written)).await {
+        Err(failure) if failure.code == FailureCode::TooLarge => queue.run(&txn(DueKey::Omitted)).await,
         written => written,
     };
     Ok(written?.0.succeeded)
@@ -268,10 +274,8 @@ impl Settlement {
         match self {
             Settlement::Remove => {
                 let removal = delivery.keys().delete([CLAIMS, ITEMS, ATTEMPTS, DUE]);
-                let mut txn = delivery.remove_if(vec![delivery.is_same_item()], removal.clone());
-                let otherwise = nest(&mut txn, delivery.remove_if(vec![delivery.guard()], removal));
-                txn.blocks[0].otherwise.push(otherwise);
-                txn
+                let remove_if = |condition| delivery.remove_if(vec![condition], removal.clone());
+                or_else(remove_if(delivery.is_same_item()), remove_if(delivery.guard()))
             }
             Settlement::Postpone(_) => delivery.postpone(delay, due),
             Settlement::Requeue | Settlement::MoveToEnd { .. } | Settlement::Fail { .. } => {

@@ -7,7 +7,7 @@ use raft_common::api::job_queue::DELAYED;
 use raft_common::api::requests::transaction_body;
 use raft_common::api::value::string_to_json;
 use raft_common::failure::Failure;
-use raft_core::kv::job_keys::{ATTEMPTS, CLAIMS, DUE, job_key};
+use raft_core::kv::job_keys::{ATTEMPTS, CLAIMS, DUE, FAILED, ITEMS, job_key};
 use raft_core::kv::{
     Attach, Block, Comparison, Condition, Delay, Keys, MAX_TTL, Operand, Operation, Set, Transaction, Value,
 };
@@ -19,7 +19,15 @@ pub(super) struct JobKeys<'a> {
     pub(super) id: &'a str,
 }
 
+/// A put must not replace a job in these folders.
+pub(super) const VALUE_FOLDERS: [&str; 2] = [ITEMS, FAILED];
+
 impl JobKeys<'_> {
+    /// Returns conditions that hold if there is no queued or failed job with this ID.
+    pub(super) fn are_free(self) -> [Condition; 2] {
+        VALUE_FOLDERS.map(|folder| Condition::absent(self.of(folder)))
+    }
+
     pub(super) fn of(self, folder: &str) -> Bytes {
         job_key(self.queue.as_bytes(), folder, self.id.as_bytes())
     }
@@ -70,6 +78,14 @@ pub(super) fn equals(key: Bytes, operand: Operand) -> Condition {
     Condition { keys: Keys::One(key), is: Comparison::Equal, operand }
 }
 
+/// Validates a time that must not be zero, and returns its milliseconds.
+pub(super) fn checked_millis(what: &str, time: Duration) -> Result<u64, Failure> {
+    if !(Duration::from_millis(1)..=MAX_TTL).contains(&time) {
+        return Err(Failure::bad_request(format!("{what} is {time:?}: it must be from 1 ms to 10 years")));
+    }
+    Ok(time.as_millis() as u64)
+}
+
 /// Validates a delay that begins now. Zero is none.
 pub(super) fn delay_of(delay: Duration) -> Result<Option<Delay>, Failure> {
     if delay > MAX_TTL {
@@ -111,6 +127,13 @@ pub(super) fn nest(outer: &mut Transaction, mut inner: Transaction) -> Operation
     }
     outer.blocks.append(&mut inner.blocks);
     Operation::Transact(offset)
+}
+
+/// Runs `second` if the conditions of `first` do not hold.
+pub(super) fn or_else(mut first: Transaction, second: Transaction) -> Transaction {
+    let otherwise = nest(&mut first, second);
+    first.blocks[0].otherwise.push(otherwise);
+    first
 }
 
 /// Runs independent transactions in one write.

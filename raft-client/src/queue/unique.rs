@@ -4,20 +4,20 @@ use std::time::{Duration, SystemTime};
 
 use raft_common::api::job_queue::{HASH_DIGITS, PERIODS, UNIQUE, unique_id};
 use raft_common::failure::{Failure, FailureCode};
-use raft_core::kv::job_keys::{FAILED, ITEMS, MAX_NAME_LEN, is_job_id};
+use raft_core::kv::job_keys::{MAX_NAME_LEN, is_job_id};
 use raft_core::kv::{Condition, ListingContent, MAX_TTL, NewJob, Operand, Operation, Transaction};
 use ring::digest::{SHA256, digest};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::Queue;
-use super::put::store_job;
-use super::transactions::{equals, text};
-use crate::store::{IntoValue as _, Json, KeyValue, KeyValueExt as _};
+use super::access::QueueAccess;
+use super::info::read_keys;
+use super::put::{PutOptions, store_job};
+use super::transactions::{JobKeys, VALUE_FOLDERS, checked_millis, equals, text};
+use crate::store::{IntoValue as _, Json, KeyValueExt as _, Value};
 
 /// For how much longer than its period a record lasts. The producers' clocks may differ by so much.
 const MAX_CLOCK_SKEW: Duration = Duration::from_hours(1);
-/// A put must not replace a job in these folders.
-const VALUE_FOLDERS: [&str; 2] = [ITEMS, FAILED];
 
 /// The first 128 bits of the SHA-256 of a job's key. Unlike the key, it fits into an ID.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,108 +41,102 @@ struct PeriodRecord {
     start_ms: u64,
 }
 
-impl Queue {
-    /// Returns the ID of the job with this key, after adding it if there is none.
-    pub(super) async fn put_unique(&self, job: &NewJob, key: KeyHash) -> Result<String, Failure> {
-        let hash = self.checked_hash(key)?;
-        let keys = self.keys(&hash);
+/// As [`Queue::put_with`](super::Queue::put_with), for options with a unique key.
+pub async fn put_unique(
+    queue: &impl QueueAccess,
+    value: Value,
+    options: PutOptions,
+) -> Result<String, Failure> {
+    let Some(key) = options.unique.filter(|key| *key != KeyHash::of("")) else {
+        return Err(Failure::bad_request("the key of a unique job is empty: pass one such as \"order/7\""));
+    };
+    let hash = key.to_hex();
+    let length = queue.queue_name().len();
+    let limit = MAX_NAME_LEN - unique_id("", &hash).len();
+    if length > limit {
+        let message = format!("the queue's name has {length} bytes: with unique jobs, it may have {limit}");
+        return Err(Failure::new(FailureCode::TooLarge, message));
+    }
+    let put = UniquePut { queue, hash, job: options.without_key().job(value)? };
+    match options.period {
+        Some(period) => put.once_in(period).await,
+        None => put.unless_stored().await,
+    }
+}
+
+/// A put reads the record of its key, and writes the job and a new record if the old one is unchanged.
+struct UniquePut<'a, Q> {
+    queue: &'a Q,
+    hash: String,
+    job: NewJob,
+}
+
+impl<Q: QueueAccess> UniquePut<'_, Q> {
+    async fn unless_stored(&self) -> Result<String, Failure> {
         loop {
-            let record = self.read_record(UNIQUE, &hash).await?;
-            let mut conditions = vec![self.is_unchanged(UNIQUE, &hash, record.as_ref())];
-            let known = record.and_then(|record| record.decode::<String>().ok());
+            let (known, is_unchanged) = self.read_record::<String>(UNIQUE).await?;
+            let mut conditions = vec![is_unchanged];
             if let Some(id) = known.filter(|id| is_job_id(id.as_bytes())) {
-                let (stored, _) = self.read_keys(&id, VALUE_FOLDERS, ListingContent::Keys).await?;
+                let (stored, _) = read_keys(self.queue, &id, VALUE_FOLDERS, ListingContent::Keys).await?;
                 if stored.iter().any(Option::is_some) {
                     return Ok(id);
                 }
                 // An import may bring it back meanwhile.
-                conditions.extend(self.is_free(&id));
+                conditions.extend(self.keys(&id).are_free());
             }
-            let id = unique_id(&self.reserve_id(job.priority).await?, &hash);
-            if self.add_if(conditions, &id, job, keys.set(UNIQUE, text(&id), None)).await? {
+            let id = unique_id(&self.queue.new_id(self.job.priority).await?, &self.hash);
+            if self.add_if(conditions, &id, self.keys(&self.hash).set(UNIQUE, text(&id), None)).await? {
                 return Ok(id);
             }
         }
     }
 
-    /// Returns the ID of the current period's job, after adding it if there was none.
-    pub(super) async fn put_periodic(
-        &self,
-        job: &NewJob,
-        key: KeyHash,
-        period: Duration,
-    ) -> Result<String, Failure> {
-        let hash = self.checked_hash(key)?;
-        if !(Duration::from_millis(1)..=MAX_TTL).contains(&period) {
-            let message = format!("the period is {period:?}: it must be from 1 ms to 10 years");
-            return Err(Failure::bad_request(message));
-        }
+    async fn once_in(&self, period: Duration) -> Result<String, Failure> {
+        let period_ms = checked_millis("the period", period)?;
         let now_ms = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
-        let start_ms = now_ms - now_ms % period.as_millis() as u64;
-        // The record expires, so that unused keys leave nothing, and a wrong clock does not block one for ever.
+        let start_ms = now_ms - now_ms % period_ms;
+        // So an unused key leaves nothing, and a wrong clock does not block one for ever.
         let ttl_ms = (period + MAX_CLOCK_SKEW).min(MAX_TTL).as_millis() as u64;
         loop {
-            let record = self.read_record(PERIODS, &hash).await?;
-            let conditions = vec![self.is_unchanged(PERIODS, &hash, record.as_ref())];
-            let latest = record.and_then(|record| record.decode::<PeriodRecord>().ok());
+            let (latest, is_unchanged) = self.read_record::<PeriodRecord>(PERIODS).await?;
             if let Some(latest) = latest.filter(|latest| latest.start_ms >= start_ms) {
                 return Ok(latest.id);
             }
-            let record = PeriodRecord { id: self.reserve_id(job.priority).await?, start_ms };
-            let set_record = self.keys(&hash).set(PERIODS, Json(&record).into_value()?, Some(ttl_ms));
-            if self.add_if(conditions, &record.id, job, set_record).await? {
+            let record = PeriodRecord { id: self.queue.new_id(self.job.priority).await?, start_ms };
+            let set_record = self.keys(&self.hash).set(PERIODS, Json(&record).into_value()?, Some(ttl_ms));
+            if self.add_if(vec![is_unchanged], &record.id, set_record).await? {
                 return Ok(record.id);
             }
         }
     }
 
-    /// Returns the hash in hexadecimal digits, if the key and the queue's name are valid.
-    fn checked_hash(&self, key: KeyHash) -> Result<String, Failure> {
-        if key == KeyHash::of("") {
-            return Err(Failure::bad_request(
-                "the key of a unique job is empty: pass one such as \"order/7\"",
-            ));
-        }
-        let hash = key.to_hex();
-        let length = self.name().len();
-        let limit = MAX_NAME_LEN - unique_id("", &hash).len();
-        if length > limit {
-            let message =
-                format!("the queue's name has {length} bytes: with unique jobs, it may have {limit}");
-            return Err(Failure::new(FailureCode::TooLarge, message));
-        }
-        Ok(hash)
+    fn keys<'a>(&'a self, id: &'a str) -> JobKeys<'a> {
+        JobKeys { queue: self.queue.queue_name(), id }
     }
 
-    async fn read_record(&self, folder: &str, hash: &str) -> Result<Option<KeyValue>, Failure> {
-        let ([record], _) = self.read_keys(hash, [folder], ListingContent::Values).await?;
-        Ok(record)
-    }
-
-    fn is_unchanged(&self, folder: &str, hash: &str, record: Option<&KeyValue>) -> Condition {
-        let key = self.keys(hash).of(folder);
-        match record {
-            Some(record) => equals(key, Operand::Revision(record.revision.0)),
-            None => Condition::absent(key),
-        }
-    }
-
-    /// Returns conditions that hold if there is no queued or failed job with this ID.
-    pub(super) fn is_free(&self, id: &str) -> [Condition; 2] {
-        VALUE_FOLDERS.map(|folder| Condition::absent(self.keys(id).of(folder)))
+    /// Returns the record, unless it is missing or invalid, and the condition that it is unchanged.
+    async fn read_record<T: DeserializeOwned>(
+        &self,
+        folder: &'static str,
+    ) -> Result<(Option<T>, Condition), Failure> {
+        let ([record], _) = read_keys(self.queue, &self.hash, [folder], ListingContent::Values).await?;
+        let key = self.keys(&self.hash).of(folder);
+        Ok(match record {
+            Some(record) => (record.decode().ok(), equals(key, Operand::Revision(record.revision.0))),
+            None => (None, Condition::absent(key)),
+        })
     }
 
     async fn add_if(
         &self,
         mut conditions: Vec<Condition>,
         id: &str,
-        job: &NewJob,
         set_record: Operation,
     ) -> Result<bool, Failure> {
-        conditions.extend(self.is_free(id));
-        let mut then = store_job(self.keys(id), job);
+        conditions.extend(self.keys(id).are_free());
+        let mut then = store_job(self.keys(id), &self.job);
         then.push(set_record);
-        Ok(self.transact(&Transaction::new(conditions, then, Vec::new()), None).await?.0.succeeded)
+        Ok(self.queue.run(&Transaction::new(conditions, then, Vec::new())).await?.0.succeeded)
     }
 }
 

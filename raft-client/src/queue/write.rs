@@ -68,8 +68,8 @@ struct Response<'a> {
 }
 
 #[derive(Deserialize)]
-pub(super) struct TransactionResponse {
-    pub(super) succeeded: bool,
+struct TransactionResponse {
+    succeeded: bool,
 }
 
 #[derive(Deserialize)]

@@ -3,13 +3,14 @@
 
 use bytes::Bytes;
 pub use raft_core::kv::job_keys::{ATTEMPTS, CLAIMS, DUE, FAILED, ID_DIGITS, ITEMS, LAST};
-use raft_core::kv::job_keys::{job_key, split_id};
+use raft_core::kv::job_keys::{MAX_NAME_LEN, job_key, split_id};
 use raft_core::kv::{
-    Attach, Block, Comparison, Condition, Keys, Operand, Operation, Set, Transaction, Value,
+    Attach, Block, Comparison, Condition, Keys, LeaseId, Operand, Operation, Set, Transaction, Value,
 };
 
 use super::requests::{InvalidRequest, transaction_body};
 use super::value::string_to_json;
+use crate::failure::{Failure, FailureCode};
 
 /// The endpoint for extended transactions.
 pub const WRITE_PATH: &str = "/api/queues/write";
@@ -40,6 +41,22 @@ pub const FAILED_BYTES_PER_WRITE: usize = 1_000_000;
 
 /// The folders whose keys end with an ID.
 const JOB_FOLDERS: [&str; 8] = [ITEMS, CLAIMS, ATTEMPTS, FAILED, ERRORS, DUE, PROGRESS, RESULTS];
+
+/// Validates the name of a queue.
+///
+/// # Errors
+/// If it is empty, or leaves no space for the rest of a job's keys.
+pub fn check_name(name: &str) -> Result<(), Failure> {
+    let length = name.len();
+    if length == 0 {
+        return Err(Failure::bad_request("the queue's name is empty: pass one such as \"mail\""));
+    }
+    if length > MAX_NAME_LEN {
+        let message = format!("the queue's name has {length} bytes: at most {MAX_NAME_LEN} are accepted");
+        return Err(Failure::new(FailureCode::TooLarge, message));
+    }
+    Ok(())
+}
 
 /// Returns the ID of a unique job. It contains the hash, so that whoever removes the job knows its key in
 /// [`UNIQUE`] without a read, and other jobs need no operation for it.
@@ -88,6 +105,12 @@ pub fn is_delay(claim: &Value) -> bool {
     text.strip_prefix(b"\"").and_then(|text| text.strip_suffix(b"\"")) == Some(DELAYED.as_bytes())
 }
 
+/// Whether a key in [`PROGRESS`] belongs to the running attempt, given its lease and that of the claim.
+#[must_use]
+pub fn is_current_progress(lease: Option<LeaseId>, claim_lease: Option<LeaseId>) -> bool {
+    lease.is_some() && lease == claim_lease
+}
+
 /// Splits the key of a job into the queue's name, the folder and the ID, if a put can have chosen that ID.
 #[must_use]
 pub fn split_key(key: &str) -> Option<(&str, &'static str, &str)> {
@@ -96,8 +119,7 @@ pub fn split_key(key: &str) -> Option<(&str, &'static str, &str)> {
     parts.filter(|(queue, ..)| id.len() == ID_DIGITS || unique_key(queue, id).is_some())
 }
 
-/// Returns the body for `POST /api/txn` that removes a failed job, if it still has this revision. With
-/// `retry_value`, the job returns to its position in the queue.
+/// Returns [`failed_job_removal`] as a body for `POST /api/txn`.
 ///
 /// # Errors
 /// When the value is invalid JSON.
@@ -107,6 +129,13 @@ pub fn resolve_failed_job(
     revision: u64,
     retry_value: Option<Value>,
 ) -> Result<String, InvalidRequest> {
+    transaction_body(&failed_job_removal(queue, id, revision, retry_value))
+}
+
+/// Returns the transaction that removes a failed job, if it still has this revision. With `retry_value`, the
+/// job returns to its position in the queue.
+#[must_use]
+pub fn failed_job_removal(queue: &str, id: &str, revision: u64, retry_value: Option<Value>) -> Transaction {
     let key = |folder| Bytes::from(format!("{queue}{folder}{id}"));
     let equals = |folder, operand| Condition { keys: Keys::One(key(folder)), is: Comparison::Equal, operand };
     let delete = |folder| Operation::Delete { keys: Keys::One(key(folder)), previous: false };
@@ -123,5 +152,5 @@ pub fn resolve_failed_job(
     if is_discarded {
         delete_unique_key(&mut transaction, queue, id);
     }
-    transaction_body(&transaction)
+    transaction
 }

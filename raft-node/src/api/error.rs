@@ -2,7 +2,7 @@
 
 use std::fmt::{self, Display};
 
-use raft_client::FailureReason;
+use raft_client::{Failure, FailureReason};
 use raft_common::api::protocol::previous_release::{FUTURE_REVISION, PROMOTION_HELD};
 use raft_common::network::tls::TlsError;
 use raft_common::system::secrets::shown_path;
@@ -185,6 +185,10 @@ pub enum RequestError {
         /// The name.
         name: String,
     },
+    /// A step of a job queue has failed, which the HTTP API shares with the libraries.
+    #[error(transparent)]
+    #[doc(hidden)]
+    Queue(Box<Failure>),
     /// RequestVote or AppendEntries over HTTP names a server that is not a member.
     #[error("{node_id} is not a member of this cluster")]
     NotAMember {
@@ -194,6 +198,10 @@ pub enum RequestError {
 }
 
 impl RequestError {
+    pub(crate) fn of_queue(failure: Failure) -> RequestError {
+        RequestError::Queue(Box::new(failure))
+    }
+
     /// `NoLeader`, for a request that this node could not serve for another cause than an election.
     pub(crate) fn no_leader(why: impl Display) -> RequestError {
         RequestError::NoLeader { reason: format!("no leader: {why}"), cause: None }

@@ -67,6 +67,7 @@ impl RequestError {
             RequestError::NotAMember { .. } | RequestError::Forbidden { .. } => {
                 (FailureCode::Forbidden, None)
             }
+            RequestError::Queue(failure) => (failure.code, failure.reason),
             RequestError::TokenExists { .. } => (FailureCode::Conflict, None),
         };
         let current = match self {

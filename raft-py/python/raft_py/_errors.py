@@ -168,6 +168,27 @@ class ConditionFailedError(ConflictError):
         return rebuild, arguments, {**state, "current": self.current}
 
 
+class JobFailedError(ConditionFailedError):
+    """A job has no result, because it has reached `max_attempts`.
+
+    Attributes:
+        error: as `FailedJob.error`.
+    """
+
+    reason = "job_failed"
+    error: str | None = None
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        rebuild, arguments, state = super().__reduce__()
+        return rebuild, arguments, {**state, "error": self.error}
+
+
+class JobNotFoundError(ConditionFailedError):
+    """A job was cancelled, discarded or acknowledged without a result, or its result has expired."""
+
+    reason = "job_not_found"
+
+
 class LeaseNotFoundError(RaftError):
     """The lease has expired, was revoked, or never existed. The call had no effect."""
 

@@ -113,6 +113,26 @@ class Item(NamedTuple, Generic[M]):
 
 
 @dataclass(frozen=True)
+class JobInfo:
+    """A job at one moment."""
+
+    id: str
+    """The ID that `put` has returned."""
+    state: Literal["waiting", "delayed", "running", "failed", "done"]
+    """A job is done if it was acknowledged with a result."""
+    value: Any
+    """The item that was put. None once the job is done."""
+    attempt: int
+    """How often it was claimed. 0 once it has failed or is done."""
+    progress: Any
+    """The last `Job.report` of the attempt that is running, or None."""
+    result: Any
+    """Its result if it is done, or else None."""
+    error: str | None
+    """As `FailedJob.error`."""
+
+
+@dataclass(frozen=True)
 class QueueCounts:
     """The number of a queue's jobs in each state."""
 

@@ -21,6 +21,9 @@ fn folder_keys(queue: &[u8], folder: &str) -> Keys {
 }
 
 fn check_name(queue: &[u8]) -> Result<(), RequestError> {
+    if queue.is_empty() {
+        return Err(RequestError::Invalid("the queue's name is empty: pass one such as \"mail\"".into()));
+    }
     if queue.len() > MAX_NAME_LEN {
         let detail = format!("the queue's name has {} bytes: it may have {MAX_NAME_LEN}", queue.len());
         return Err(RequestError::Invalid(detail));

@@ -158,10 +158,12 @@ pub(crate) fn order(at: &'static str, id: &'static str, summary: &'static str) -
 
 /// Begins the row of a client's write.
 pub(crate) fn write(at: &'static str, id: &'static str, summary: &'static str) -> Route {
-    order(at, id, summary)
-        .need(RequiredAccess::Token(TokenRole::Write))
-        .pages(CorsAccess::Allowed)
-        .flags(&[RouteFlag::Numbered])
+    steps(at, id, summary).flags(&[RouteFlag::Numbered])
+}
+
+/// Begins the row of a client's change that first reads, so it cannot be numbered. It can be repeated.
+pub(crate) fn steps(at: &'static str, id: &'static str, summary: &'static str) -> Route {
+    order(at, id, summary).need(RequiredAccess::Token(TokenRole::Write)).pages(CorsAccess::Allowed)
 }
 
 /// Begins the row of a write that may have a lease or a condition.

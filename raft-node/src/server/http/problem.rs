@@ -190,7 +190,8 @@ impl Problem {
 impl From<RequestError> for Problem {
     fn from(error: RequestError) -> Problem {
         let ErrorClass { code, reason, current } = error.classify();
-        let code = if error == RequestError::NoSnapshot { Code::NotFound } else { code.into() };
+        let is_missing = error == RequestError::NoSnapshot || reason == Some(FailureReason::JobNotFound);
+        let code = if is_missing { Code::NotFound } else { code.into() };
         let detail = match &error {
             RequestError::Unknown => {
                 format!("no answer in time: the write may or may not have happened; {REPEAT}")

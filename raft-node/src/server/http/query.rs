@@ -63,6 +63,8 @@ pub(crate) enum Param {
     /// As `Key`, but the name of a job queue.
     Queue,
     JobState,
+    /// The ID of a job.
+    JobId,
     /// How long to wait for a job or a change.
     WaitMs,
     /// Whether a consumer would only prefetch a job.
@@ -79,6 +81,7 @@ pub(crate) enum JobState {
     Delayed,
     #[default]
     Failed,
+    Done,
 }
 
 impl Param {
@@ -110,6 +113,7 @@ impl Param {
             Param::Folders => "folders",
             Param::Queue => "queue",
             Param::JobState => "state",
+            Param::JobId => "id",
             Param::WaitMs => "wait_ms",
             Param::Busy => "busy",
             Param::Check => "check",
@@ -176,6 +180,7 @@ pub(crate) struct Query {
     pub(crate) contains: Option<Box<str>>,
     pub(crate) folders: bool,
     pub(crate) job_state: JobState,
+    pub(crate) job_id: Option<Box<str>>,
     pub(crate) wait_ms: u16,
     pub(crate) busy: bool,
     pub(crate) check: bool,
@@ -217,9 +222,11 @@ impl Query {
                     "running" => JobState::Running,
                     "delayed" => JobState::Delayed,
                     "failed" => JobState::Failed,
-                    _ => return Err(bad(param, &value, "waiting, running, delayed or failed")),
+                    "done" => JobState::Done,
+                    _ => return Err(bad(param, &value, "waiting, running, delayed, failed or done")),
                 };
             }
+            Param::JobId => self.job_id = Some(value.into()),
             Param::WaitMs => {
                 let millis =
                     number(&value).and_then(|ms| u16::try_from(ms).ok()).filter(|ms| *ms <= MAX_WAIT_MS);

@@ -15,7 +15,7 @@ from raft_py._kv import requests
 from raft_py._kv.recipe_io import Deadline, RecipeIo
 from raft_py._kv.requests import Operation
 from raft_py._log import RECIPES_LOG, warn_visibly
-from raft_py._recipes.queue_calls import Claim, QueueCalls, RemovedItem, unclaim
+from raft_py._recipes.queue_calls import Claim, KeptResult, QueueCalls, RemovedItem, unclaim
 from raft_py._recipes.recipe_algorithms import retry_during_outage
 
 # Seconds between attempts to claim a job while the store's reserve is used up.
@@ -139,10 +139,12 @@ class JobStream:
             while True:
                 yield self._claimed.popleft()
 
-    async def acknowledge(self, io: RecipeIo, done: Claim, then: Iterable[Operation]) -> bool:
+    async def acknowledge(
+        self, io: RecipeIo, done: Claim, then: Iterable[Operation], result: KeptResult | None
+    ) -> bool:
         """Acknowledges one of its jobs. If that is the last of a batch, the write claims the next batch."""
         claim_next = self._batch if done is self._current and not self._claimed else 0
-        is_done, claims = await done.acknowledge(io, then, claim_next)
+        is_done, claims = await done.acknowledge(io, then, claim_next, result)
         self._claimed.extend(claims)
         # If the iterator has continued in another thread or task, it may be waiting, or have ended.
         if claims and done is not self._current:

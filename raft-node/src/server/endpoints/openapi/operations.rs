@@ -80,7 +80,7 @@ fn parameters(route: &Route) -> Vec<Parameter> {
     for param in route.params {
         let may_be_in_path = route.is(RouteFlag::AlsoByQuery) && matches!(param, Param::Key | Param::NodeId);
         if !may_be_in_path || route.is(RouteFlag::ByQuery) {
-            all.push(query_parameter(*param, may_be_in_path || *param == Param::Queue));
+            all.push(query_parameter(*param, may_be_in_path || matches!(param, Param::Queue | Param::JobId)));
         }
     }
     if route.is(RouteFlag::Numbered) {
@@ -228,7 +228,10 @@ fn query_parameter(param: Param, is_required: bool) -> Parameter {
         Param::Prefix => ("Only keys that start with this.", text()),
         Param::Limit => ("The most keys or leases to return.", whole_number(1, u64::from(u32::MAX))),
         Param::Queue => ("The queue's name.", text()),
-        Param::JobState => ("The default is `failed`.", one_of(["waiting", "running", "delayed", "failed"])),
+        Param::JobState => {
+            ("The default is `failed`.", one_of(["waiting", "running", "delayed", "failed", "done"]))
+        }
+        Param::JobId => ("The job's ID.", text()),
         Param::WaitMs => ("How long to wait, in milliseconds.", whole_number(0, MAX_WAIT_MS.into())),
         Param::Busy => ("`true` lets idle consumers go first, also those at other nodes.", switch()),
         Param::Check => ("`true` looks for an item that is no job, and then returns at once.", switch()),

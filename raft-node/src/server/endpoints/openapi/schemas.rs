@@ -190,6 +190,46 @@ pub(crate) struct ClaimedJob {
     lease: Option<u64>,
 }
 
+/// The jobs that a claim has taken.
+#[derive(ToSchema)]
+pub(crate) struct ClaimAnswer {
+    /// How many jobs are waiting afterwards.
+    waiting: u64,
+    jobs: Vec<HeldJob>,
+}
+
+/// A job that a consumer has until its lease ends.
+#[derive(ToSchema)]
+pub(crate) struct HeldJob {
+    id: String,
+    value: Value,
+    /// The number of this delivery, from 1.
+    attempt: u64,
+    /// The fencing token, which identifies the claim.
+    token: u64,
+    /// Renew it while the job runs.
+    lease: u64,
+}
+
+/// A job at one moment.
+#[derive(ToSchema)]
+pub(crate) struct JobInfo {
+    id: String,
+    /// `waiting`, `delayed`, `running`, `failed` or `done`.
+    state: String,
+    /// How often it was claimed. It is 0 once it has failed or is done.
+    attempt: u64,
+    /// Missing once it is done.
+    value: Option<Value>,
+    /// The last report of the attempt that is running.
+    progress: Option<Value>,
+    /// Present if it is done.
+    result: Option<Value>,
+    /// The error of a failed job, if one was recorded.
+    #[schema(nullable = false)]
+    error: Option<String>,
+}
+
 /// The new number.
 #[derive(ToSchema)]
 pub(crate) struct IncrementAnswer {

@@ -1,6 +1,6 @@
 //! Describes jobs, and the results of failed Celery tasks, in a bounded size.
 
-use raft_common::api::job_queue::{ERRORS, FAILED};
+use raft_common::api::job_queue::{CLAIMS, ERRORS, FAILED, PROGRESS, is_current_progress};
 use raft_common::api::value::{BytesAs, to_json};
 use raft_core::kv::Value;
 use serde::Serialize;
@@ -26,8 +26,11 @@ pub(super) struct Job {
     /// The key with the whole value.
     key: String,
     revision: u64,
-    /// The first 1,000 characters of the value as JSON, or of a Celery task's name and arguments.
+    /// The first 1,000 characters of the value or the result as JSON, or of a Celery task's name and
+    /// arguments.
     preview: String,
+    /// The same for the progress of a running job, if it has reported any.
+    progress: Option<String>,
     /// The exception of a failed job, if one was recorded.
     error: Option<String>,
 }
@@ -50,8 +53,19 @@ impl Job {
             key,
             revision: value.revision.0,
             preview: preview(celery_call(&value.start), &value.start),
+            progress: None,
             error,
         }))
+    }
+
+    pub(super) async fn read_progress(&mut self, reader: Reader<'_>) -> Result<(), RequestError> {
+        let [progress, claim] = [PROGRESS, CLAIMS].map(|folder| format!("{}{folder}{}", self.queue, self.id));
+        let Some(progress) = reader.get(&progress).await? else { return Ok(()) };
+        let claim = reader.get(&claim).await?;
+        if is_current_progress(progress.lease, claim.and_then(|claim| claim.lease)) {
+            self.progress = Some(preview(None, &progress.start));
+        }
+        Ok(())
     }
 }
 

@@ -77,7 +77,7 @@ struct JobToPut<'a> {
 }
 
 /// Reads a field for which null is a value.
-fn present<'de, D: Deserializer<'de>>(from: D) -> Result<Option<&'de RawValue>, D::Error> {
+pub(super) fn present<'de, D: Deserializer<'de>>(from: D) -> Result<Option<&'de RawValue>, D::Error> {
     <&RawValue>::deserialize(from).map(Some)
 }
 
@@ -161,13 +161,13 @@ fn render(result: &ExtendedResult, revision: LogIndex) -> Vec<u8> {
     let _ = write!(out, r#"{{"revision":{revision},"waiting":{},"txn":"#, result.waiting);
     out.extend_from_slice(&store_json::transaction_json(&result.transaction, revision));
     push_list(&mut out, "ids", &result.ids, |out, number| value::push_string(out, &job_id(*number)));
-    push_list(&mut out, "jobs", &result.claimed, push_job);
+    push_list(&mut out, "jobs", &result.claimed, |out, job| push_job(out, job, ("created", job.created.0)));
     push_list(&mut out, "failed", &result.failed, |out, id| push_id(out, id));
     out.push(b'}');
     out
 }
 
-fn push_list<T>(out: &mut Vec<u8>, name: &str, items: &[T], push: impl Fn(&mut Vec<u8>, &T)) {
+pub(super) fn push_list<T>(out: &mut Vec<u8>, name: &str, items: &[T], push: impl Fn(&mut Vec<u8>, &T)) {
     let _ = write!(out, r#","{name}":["#);
     for (position, item) in items.iter().enumerate() {
         if position > 0 {
@@ -182,12 +182,13 @@ fn push_id(out: &mut Vec<u8>, id: &[u8]) {
     value::push_string(out, &String::from_utf8_lossy(id));
 }
 
-fn push_job(out: &mut Vec<u8>, job: &ClaimedJob) {
+/// Appends a job with one further field.
+pub(super) fn push_job(out: &mut Vec<u8>, job: &ClaimedJob, (name, number): (&str, u64)) {
     out.extend_from_slice(br#"{"id":"#);
     push_id(out, &job.id);
     out.extend_from_slice(br#","value":"#);
     value::push_json(out, &job.value, BytesAs::Base64);
-    let _ = write!(out, r#","attempt":{},"created":{}"#, job.attempt, job.created);
+    let _ = write!(out, r#","attempt":{},"{name}":{number}"#, job.attempt);
     if let Some(lease) = job.lease {
         let _ = write!(out, r#","lease":{}"#, lease.0);
     }
