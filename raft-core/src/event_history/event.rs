@@ -170,6 +170,8 @@ pub enum HistoryEvent {
         bytes: Option<u64>,
         reason: Option<String>,
     },
+    /// A request that this server received has deleted many `keys`, at `revision`.
+    Deleted { keys: u64, revision: LogIndex },
     /// A kind that only a later release knows.
     #[serde(other)]
     Unknown,
@@ -215,7 +217,7 @@ impl HistoryEvent {
 
     /// Whether this event repeats an earlier one of the same term. Times and log indexes may differ.
     pub(super) fn repeats(&self, earlier: &HistoryEvent) -> bool {
-        use HistoryEvent::{Answered, Asked, DiskAnswers, DiskHangs, Heard, Paused, Role, Snapshot};
+        use HistoryEvent::{Answered, Asked, Deleted, DiskAnswers, DiskHangs, Heard, Paused, Role, Snapshot};
         match (self, earlier) {
             (Role { role, reason, .. }, Role { role: then, reason: why, .. }) => {
                 role == then && reason == why
@@ -228,6 +230,7 @@ impl HistoryEvent {
             }
             (Heard { .. }, Heard { .. })
             | (Paused { .. }, Paused { .. })
+            | (Deleted { .. }, Deleted { .. })
             | (DiskHangs { .. }, DiskHangs { .. })
             | (DiskAnswers { .. }, DiskAnswers { .. }) => true,
             _ => self == earlier,

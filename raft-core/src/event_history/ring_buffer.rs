@@ -12,6 +12,9 @@ pub(crate) const MAX_HISTORY_RECORDS: usize = 512;
 /// The maximum number of samples: those of an hour.
 pub(crate) const MAX_SAMPLES: usize = 360;
 
+/// The maximum number of records of deletes, so that routine ones do not displace the elections.
+const MAX_DELETES: usize = 32;
+
 /// How many repeats keep a record of their own. An election that needs a second round shows both.
 const UNMERGED_REPEATS: usize = 2;
 /// How far back to look for a repeat. A round of pre-votes has up to two records for each peer.
@@ -64,6 +67,14 @@ impl HistoryBuffer {
         self.notes.push_back(note);
     }
 
+    /// Drops the oldest delete if there are too many.
+    pub(super) fn limit_deletes(&mut self) {
+        let is_delete = |place: &usize| matches!(self.notes[*place].event, HistoryEvent::Deleted { .. });
+        if let Some(place) = (0..self.notes.len()).rev().filter(is_delete).nth(MAX_DELETES) {
+            self.notes.remove(place);
+        }
+    }
+
     /// Finds the record into which repeats of this one are merged.
     fn place_to_merge(&self, note: &HistoryRecord) -> Option<usize> {
         let mut repeats = (self.notes.iter().enumerate().rev().take(MERGE_WINDOW))
@@ -93,5 +104,24 @@ impl HistoryBuffer {
             self.samples.pop_front();
         }
         self.samples.push_back(MetricsSample { seq: self.seq, ..sample });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::LogIndex;
+
+    #[test]
+    fn routine_deletes_displace_no_other_event() {
+        let mut ring = HistoryBuffer::new(10);
+        ring.add(0, Term(1), HistoryEvent::Stopping);
+        for n in 1..1000 {
+            ring.add(n * 100, Term(1), HistoryEvent::Deleted { keys: 100, revision: LogIndex(n) });
+            ring.limit_deletes();
+        }
+        assert_eq!(ring.notes.len(), 1 + MAX_DELETES);
+        assert_eq!(ring.notes[0].event, HistoryEvent::Stopping);
+        assert_eq!(ring.notes[MAX_DELETES].at_us, 99_900);
     }
 }

@@ -80,10 +80,17 @@ pub(super) struct PendingDelete {
     pub(super) caller: Caller,
 }
 
+/// A delete that was logged.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct LargeDelete {
+    pub(super) count: u64,
+    pub(super) revision: LogIndex,
+}
+
 impl PendingDelete {
     /// Logs the command if it has deleted many keys.
-    pub(super) fn log(&self, outcome: &Outcome) {
-        let Some((answer, removed_jobs, revision)) = decode_answer(outcome) else { return };
+    pub(super) fn log(&self, outcome: &Outcome) -> Option<LargeDelete> {
+        let (answer, removed_jobs, revision) = decode_answer(outcome)?;
         let count = match &answer {
             Answer::Transacted(result) => {
                 removed_jobs + result.results.iter().map(deleted_count).sum::<u64>()
@@ -92,7 +99,7 @@ impl PendingDelete {
             _ => 0,
         };
         if count < MIN_LOGGED_KEYS {
-            return;
+            return None;
         }
         let range = self.describe(&answer, removed_jobs).unwrap_or_default();
         // No token has a name with parentheses.
@@ -101,9 +108,9 @@ impl PendingDelete {
             Caller::Member => "(root)",
             Caller::Nobody | Caller::Probe => "(none)",
         };
-        let revision = revision.0;
         // The keys come last, so that none can be mistaken for an earlier field.
-        tracing::info!(target: "raft_node::deletes", count, revision, %token, %range, "deleted keys");
+        tracing::info!(target: "raft_node::deletes", count, revision = revision.0, %token, %range, "deleted keys");
+        Some(LargeDelete { count, revision })
     }
 
     fn describe(&self, answer: &Answer, removed_jobs: u64) -> Option<String> {

@@ -19,7 +19,7 @@ use raft_fork::sync::Mutex;
 use tokio::sync::oneshot;
 
 use super::RequestError;
-use super::delete_log::PendingDelete;
+use super::delete_log::{LargeDelete, PendingDelete};
 use crate::api::disconnect::RequestFlag;
 
 /// How long a batch may stay undelivered. Its caller may not be polled, although the other callers wait.
@@ -79,10 +79,9 @@ impl ReplySender {
     }
 
     /// Logs the write if it has deleted many keys.
-    pub(super) fn log_delete(&self, reply: &Reply) {
-        if let (Some(delete), Reply::Done(outcome)) = (&self.delete, reply) {
-            delete.log(outcome);
-        }
+    pub(super) fn log_delete(&self, reply: &Reply) -> Option<LargeDelete> {
+        let Reply::Done(outcome) = reply else { return None };
+        self.delete.as_ref()?.log(outcome)
     }
 
     /// Whether the caller has certainly given up.

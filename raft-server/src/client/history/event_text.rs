@@ -65,6 +65,7 @@ pub(super) fn describe_notable(note: &HistoryRecord) -> Option<String> {
                 if learners.is_empty() { String::new() } else { format!("; learners: {}", list(learners)) };
             format!("got new members from entry {index} on. Voters: {}{learn}", list(voters))
         }
+        HistoryEvent::Deleted { keys, revision } => format!("deleted {keys} keys at revision {revision}"),
         HistoryEvent::Removed { peer } => format!("is not a member, according to {peer}"),
         HistoryEvent::HelloRejected { peer, reason } => format!("is incompatible with {peer}: {reason}"),
         HistoryEvent::Snapshot { step, index, peer, reason, .. } => {

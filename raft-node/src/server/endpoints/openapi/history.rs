@@ -105,7 +105,7 @@ pub(crate) struct HistoryEvent {
     /// `committed`, `undone`. Of the process: `started`, `paused`, `stopping`, `failed`, `connected`,
     /// `disconnected`. Of disks: `disk_full`, `disk_has_room`, `disk_hangs`, `disk_answers`, `wiped`,
     /// `went_back`, `new_disk`, `admitted`, `snapshot`. Of the cluster: `members`, `removed`, `unwelcome`,
-    /// `level`. Later releases may add kinds.
+    /// `level`, `deleted`. Later releases may add kinds.
     kind: String,
     /// The `reason` as a code, if it has one. For `role`: `disk_hangs`, `removed`, `quorum_lost`,
     /// `later_term` or `transfer`. For `disk_full`: `data_gone`. Later releases may add codes.
