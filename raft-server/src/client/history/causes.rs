@@ -90,12 +90,9 @@ pub(super) struct OutageEvidence<'a> {
 impl<'a> OutageEvidence<'a> {
     /// Returns the most specific cause that the events support.
     pub(super) fn cause(&self) -> OutageCause {
-        let window = self.window();
-        let is_transfer =
-            |event: &&MemberEvent<'_>| window.contains(&event.at_us) && self.is_transfer(event.note);
-        if let Some(transfer) = self.events.iter().rfind(is_transfer) {
+        if let Some(transfer) = self.transfer() {
             let was_stopped =
-                self.recorded(|event| *event == HistoryEvent::Stopping) || self.died_by(*window.end());
+                self.recorded(|event| *event == HistoryEvent::Stopping) || self.died_by(*self.window().end());
             let planned = if was_stopped { OutageCause::Stopped } else { OutageCause::Transfer };
             return self.disk_fault_at(transfer.at_us).unwrap_or(planned);
         }
@@ -110,8 +107,45 @@ impl<'a> OutageEvidence<'a> {
         }
     }
 
+    /// Returns when writes stopped. A leader works after its last heartbeat too, so the time of its fault
+    /// is more exact, if that was recorded.
+    pub(super) fn outage_start_us(&self, cause: OutageCause) -> Option<u64> {
+        use OutageCause::{DataGone, Died, DiskFull, DiskHangs, Failed, LostDisk, Removed, RolledBack};
+        let fault = match cause {
+            // Heartbeats that arrive commit nothing unless the responses arrive too.
+            OutageCause::Unanswered => return self.last_response_us(),
+            _ if self.transfer().is_some() => None,
+            Died | LostDisk | RolledBack => self.death(),
+            Failed => self.leader_events().find(|event| {
+                self.window().contains(&event.at_us)
+                    && matches!(event.note.event, HistoryEvent::Failed { .. })
+            }),
+            DiskFull | DataGone | DiskHangs | Removed => self.last_heartbeats(),
+            _ => None,
+        };
+        // A leader that was missed before its fault had stopped working earlier.
+        let missed_us = self.first_attempt().map_or(u64::MAX, |attempt| attempt.at_us);
+        fault.map(|fault| fault.at_us).filter(|at_us| *at_us <= missed_us).or(self.from_us)
+    }
+
+    fn transfer(&self) -> Option<&'a MemberEvent<'a>> {
+        let window = self.window();
+        self.events.iter().rfind(|event| window.contains(&event.at_us) && self.is_transfer(event.note))
+    }
+
+    /// Returns the first attempt to replace the leader.
+    fn first_attempt(&self) -> Option<&'a MemberEvent<'a>> {
+        self.events.iter().find(|event| {
+            event.at_us >= self.start_us()
+                && matches!(
+                    event.note.event,
+                    HistoryEvent::Role { role: Role::PreCandidate | Role::Candidate, .. }
+                )
+        })
+    }
+
     /// Returns when a quorum last responded to the leader, if the leader has recorded that.
-    pub(super) fn last_response_us(&self) -> Option<u64> {
+    fn last_response_us(&self) -> Option<u64> {
         let sent = self.last_heartbeats()?;
         let HistoryEvent::Sent { answered, .. } = &sent.note.event else { return None };
         let responses = answered.values().map(|at_us| sent.by.origin_us.saturating_add(*at_us));
@@ -159,10 +193,15 @@ impl<'a> OutageEvidence<'a> {
     }
 
     fn died_by(&self, by_us: u64) -> bool {
-        let period = *self.window().start()..=by_us;
-        self.events.iter().any(|event| match &event.note.event {
+        self.death().is_some_and(|death| death.at_us <= by_us)
+    }
+
+    /// Returns the first event that shows that the leader's process has ended.
+    fn death(&self) -> Option<&'a MemberEvent<'a>> {
+        let from_us = *self.window().start();
+        self.events.iter().find(|event| match &event.note.event {
             HistoryEvent::Disconnected { peer, process_died: true } => {
-                peer == self.old.leader && period.contains(&event.at_us)
+                peer == self.old.leader && event.at_us >= from_us
             }
             _ => false,
         })
@@ -258,15 +297,7 @@ impl<'a> OutageEvidence<'a> {
     /// which it received no heartbeats.
     fn was_follower_paused(&self) -> bool {
         let start_us = self.start_us();
-        let Some(first) = self.events.iter().find(|event| {
-            event.at_us >= start_us
-                && matches!(
-                    event.note.event,
-                    HistoryEvent::Role { role: Role::PreCandidate | Role::Candidate, .. }
-                )
-        }) else {
-            return false;
-        };
+        let Some(first) = self.first_attempt() else { return false };
         let mut of_follower = self.events.iter().filter(|event| event.by.node_id == first.by.node_id);
         of_follower.any(|event| {
             let HistoryEvent::Paused { since_us } = event.note.event else { return false };

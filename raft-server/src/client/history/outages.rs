@@ -11,7 +11,7 @@ use super::timeline::{Leadership, MemberEvent, leaderships};
 pub(super) struct Outage<'a> {
     /// The last leader before it. `None` if no member remembers one.
     pub(super) old: Option<&'a NodeId>,
-    /// When that leader last had a quorum.
+    /// When writes stopped.
     pub(super) from_us: Option<u64>,
     /// What happened to that leader.
     pub(super) cause: OutageCause,
@@ -42,13 +42,10 @@ fn between<'a>(
     events: &[MemberEvent<'a>],
 ) -> Outage<'a> {
     let until_us = new.map(|new| new.since_us);
-    let mut from_us = old.and_then(|old| last_confirmed(old, until_us.unwrap_or(u64::MAX), events));
+    let from_us = old.and_then(|old| last_confirmed(old, until_us.unwrap_or(u64::MAX), events));
     let evidence = old.map(|old| OutageEvidence { old, from_us, until_us, events });
     let cause = evidence.as_ref().map_or(OutageCause::Unknown, OutageEvidence::cause);
-    if cause == OutageCause::Unanswered {
-        // Heartbeats that arrive commit nothing unless the responses arrive too.
-        from_us = evidence.and_then(|evidence| evidence.last_response_us());
-    }
+    let from_us = evidence.and_then(|evidence| evidence.outage_start_us(cause));
     let is_start_forgotten =
         from_us.is_none() && (old.is_some() || new.is_some_and(|new| is_later_election(new, events)));
     Outage { old: old.map(|old| old.leader), from_us, cause, is_start_forgotten, new }
