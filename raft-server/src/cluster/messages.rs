@@ -5,9 +5,9 @@ use std::fmt::Write as _;
 
 use raft_node::core::types::NodeId;
 
-use super::launch_plan::LaunchPlan;
+use super::launch_plan::{LaunchPlan, PlannedNode};
 use super::node_process::NodeExit;
-use super::status_polling::AgreedLeader;
+use super::status_polling::Agreement;
 use crate::invocation;
 use crate::logging::colour;
 use crate::start_advice::shell;
@@ -27,10 +27,11 @@ pub(crate) fn prefix(n: usize, node_id: &NodeId) -> String {
 pub(crate) fn formed(
     plan: &LaunchPlan,
     pids: &BTreeMap<NodeId, u32>,
-    seen: &AgreedLeader,
+    agreement: &Agreement,
     dashboard: Option<&str>,
 ) -> String {
-    let mut text = match plan.members.len() {
+    let Agreement { seen, removed } = agreement;
+    let mut text = match plan.members.len() - removed.len() {
         1 => "A cluster of one node is running:\n".to_owned(),
         n => format!("A cluster of {n} nodes is running:\n"),
     };
@@ -39,8 +40,14 @@ pub(crate) fn formed(
             Some(pid) => format!("pid {pid}"),
             None => "ended".to_owned(),
         };
-        let leads = if seen.leader == member.node_id.as_str() { ", the leader" } else { "" };
-        let _ = writeln!(text, "  {}  http://{}  {state}{leads}", member.node_id, member.address());
+        let role = if seen.leader == member.node_id.as_str() {
+            ", the leader"
+        } else if removed.contains(&member.node_id) {
+            ", removed from the cluster"
+        } else {
+            ""
+        };
+        let _ = writeln!(text, "  {}  http://{}  {state}{role}", member.node_id, member.address());
     }
     let _ = match plan.data_dir() {
         Some(directory) => writeln!(text, "Data is in {}; it is used again next time.", directory.display()),
@@ -49,11 +56,14 @@ pub(crate) fn formed(
     if let Some(url) = dashboard {
         let _ = writeln!(text, "The dashboard is at {url}");
     }
-    text.push_str(&next_steps(plan, pids, seen));
+    text.push_str(&next_steps(plan, pids, agreement));
     text
 }
 
-fn next_steps(plan: &LaunchPlan, pids: &BTreeMap<NodeId, u32>, seen: &AgreedLeader) -> String {
+fn next_steps(plan: &LaunchPlan, pids: &BTreeMap<NodeId, u32>, agreement: &Agreement) -> String {
+    let Agreement { seen, removed } = agreement;
+    let members: Vec<&PlannedNode> =
+        plan.members.iter().filter(|node| !removed.contains(&node.node_id)).collect();
     let endpoints =
         if plan.is_default_cluster() { String::new() } else { format!(" --endpoints {}", plan.endpoints()) };
     let client = format!("{} client{endpoints}", shell(invocation::name()));
@@ -65,10 +75,10 @@ fn next_steps(plan: &LaunchPlan, pids: &BTreeMap<NodeId, u32>, seen: &AgreedLead
          curl -X POST http://{}/api/set -H 'Content-Type: application/json' \
          -d '{{\"key\":\"name\",\"value\":\"Raft\"}}'\n  \
          curl http://{}/api/get/name\n",
-        plan.members[0].address(),
-        plan.members[plan.members.len() - 1].address(),
+        members.first().copied().unwrap_or(&plan.members[0]).address(),
+        members.last().copied().unwrap_or(&plan.members[0]).address(),
     );
-    if let Some(pid) = pid_of(pids, &seen.leader).filter(|_| plan.members.len() > 2) {
+    if let Some(pid) = pid_of(pids, &seen.leader).filter(|_| members.len() > 2) {
         let leader = &seen.leader;
         let _ = if raft_platform::process::CAN_PAUSE {
             writeln!(

@@ -27,7 +27,7 @@ use crate::settings::SettingLayers;
 use crate::signals::Signals;
 use launch_plan::{LaunchPlan, PlannedNode};
 use node_process::{DesiredState, NodeExit, monitor};
-use status_polling::AgreedLeader;
+use status_polling::Agreement;
 
 /// How long nodes may take to stop before they are killed. A leader first transfers leadership.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
@@ -108,7 +108,7 @@ impl LocalCluster {
 
     /// Reports events until a signal arrives or all nodes have exited permanently.
     async fn supervise(&mut self, signals: &mut Signals) -> Result<(), Failure> {
-        let mut agreement: Pin<Box<dyn Future<Output = AgreedLeader>>> = Box::pin(self.agreement());
+        let mut agreement: Pin<Box<dyn Future<Output = Agreement>>> = Box::pin(self.agreement());
         let mut all_unreachable = Box::pin(status_polling::all_unreachable(self.plan.members.clone()));
         let mut no_leader_timer = Box::pin(sleep(NO_LEADER_REPORT_DELAY));
         let mut agreed = false;
@@ -127,11 +127,11 @@ impl LocalCluster {
                 () = &mut all_unreachable, if self.nodes.is_empty() && !self.waits_for_nodes() => {
                     return Err(Failure::general("no node is left"));
                 }
-                seen = &mut agreement => {
+                reached = &mut agreement => {
                     agreed = true;
-                    self.report_leader(&seen);
+                    self.report_leader(&reached);
                     // The next leader may follow one that was only paused.
-                    agreement = Box::pin(status_polling::change(self.plan.members.clone(), seen));
+                    agreement = Box::pin(status_polling::change(self.plan.members.clone(), reached.seen));
                 }
                 () = &mut no_leader_timer, if !agreed && !explained => {
                     explained = true;
@@ -144,9 +144,10 @@ impl LocalCluster {
     }
 
     /// Prints who leads.
-    fn report_leader(&mut self, seen: &AgreedLeader) {
+    fn report_leader(&mut self, agreement: &Agreement) {
+        let seen = &agreement.seen;
         let text = match self.formed {
-            false => messages::formed(&self.plan, &self.pids, seen, self.dashboard.as_deref()),
+            false => messages::formed(&self.plan, &self.pids, agreement, self.dashboard.as_deref()),
             true => format!("{} leads now, in term {}", seen.leader, seen.term),
         };
         self.formed = true;
@@ -164,7 +165,7 @@ impl LocalCluster {
     }
 
     /// Waits until the running nodes agree on a leader.
-    fn agreement(&self) -> impl Future<Output = AgreedLeader> + use<> {
+    fn agreement(&self) -> impl Future<Output = Agreement> + use<> {
         status_polling::agreement(self.plan.members.clone(), self.pids.keys().cloned().collect())
     }
 

@@ -25,30 +25,56 @@ pub(crate) struct AgreedLeader {
     pub(crate) term: u64,
 }
 
-/// Waits until all of `members` that respond know the same leader, and the leader is among them. All of `own`
-/// must respond.
-pub(crate) async fn agreement(members: Vec<PlannedNode>, own: BTreeSet<NodeId>) -> AgreedLeader {
-    let Some(client) = client(&members) else { return std::future::pending().await };
+/// A leader that all members agree on, and the nodes of the command that were removed from the cluster.
+#[derive(Debug)]
+pub(crate) struct Agreement {
+    pub(crate) seen: AgreedLeader,
+    pub(crate) removed: BTreeSet<NodeId>,
+}
+
+/// Waits until all of `nodes` that respond know the same leader, which responds too. All of `own` must
+/// respond. Nodes that were removed from the cluster do not count.
+pub(crate) async fn agreement(nodes: Vec<PlannedNode>, own: BTreeSet<NodeId>) -> Agreement {
+    let Some(client) = client(&nodes) else { return std::future::pending().await };
     loop {
-        let views = client.status_of_all().await;
-        let is_missing =
-            |(member, view): (&PlannedNode, &NodeView)| view.status.is_err() && own.contains(&member.node_id);
-        let is_whole = !members.iter().zip(&views).any(is_missing);
-        let known: Vec<Status> = views.into_iter().filter_map(|view| view.status.ok()).collect();
-        if let Some(agreement) = agreed(&known).filter(|_| is_whole) {
-            return agreement;
+        let mut known: Vec<Status> =
+            client.status_of_all().await.into_iter().filter_map(|view| view.status.ok()).collect();
+        known.extend(added_leader(&nodes, &known).await);
+        let removed = removed_nodes(&nodes, &known);
+        known.retain(|status| removed.iter().all(|id| id.as_str() != status.node_id));
+        let responds = |id: &NodeId| known.iter().any(|status| status.node_id == id.as_str());
+        let is_whole = own.difference(&removed).all(responds);
+        if let Some(seen) = agreed(&known).filter(|_| is_whole) {
+            return Agreement { seen, removed };
         }
         sleep(ELECTION_POLL_INTERVAL).await;
     }
 }
 
+/// Returns the status of the leader, if that is a member which the user has added.
+async fn added_leader(nodes: &[PlannedNode], known: &[Status]) -> Option<Status> {
+    let latest = known.iter().filter(|status| status.leader_id.is_some()).max_by_key(|status| status.term)?;
+    if nodes.iter().any(|node| Some(node.node_id.as_str()) == latest.leader_id.as_deref()) {
+        return None;
+    }
+    client_of(vec![latest.leader_address.clone()?])?.status_of_all().await.pop()?.status.ok()
+}
+
+/// Returns the nodes that the latest leader does not list as members.
+fn removed_nodes(nodes: &[PlannedNode], known: &[Status]) -> BTreeSet<NodeId> {
+    let leaders = known.iter().filter(|status| status.state == "leader");
+    let Some(leader) = leaders.max_by_key(|status| status.term) else { return BTreeSet::new() };
+    let is_removed = |id: &NodeId| leader.members.iter().all(|member| member.node_id != id.as_str());
+    nodes.iter().map(|node| node.node_id.clone()).filter(is_removed).collect()
+}
+
 /// Waits until those of `members` that respond have agreed on another leader, or on another term of this one.
-pub(crate) async fn change(members: Vec<PlannedNode>, known: AgreedLeader) -> AgreedLeader {
+pub(crate) async fn change(members: Vec<PlannedNode>, known: AgreedLeader) -> Agreement {
     loop {
         sleep(IDLE_POLL_INTERVAL).await;
-        let seen = agreement(members.clone(), BTreeSet::new()).await;
-        if seen != known {
-            return seen;
+        let agreement = agreement(members.clone(), BTreeSet::new()).await;
+        if agreement.seen != known {
+            return agreement;
         }
     }
 }
@@ -85,7 +111,10 @@ pub(crate) async fn why(members: &[PlannedNode]) -> String {
 }
 
 fn client(members: &[PlannedNode]) -> Option<Client> {
-    let endpoints = members.iter().map(PlannedNode::address).collect();
+    client_of(members.iter().map(PlannedNode::address).collect())
+}
+
+fn client_of(endpoints: Vec<String>) -> Option<Client> {
     Client::new(ClientConfig { endpoints, timeout: STATUS_TIMEOUT, ..ClientConfig::default() }).ok()
 }
 
