@@ -156,6 +156,7 @@ def test_it_sets_gets_and_deletes(
     assert dashboard.submit("get", "bytes") == "“bytes” is bytes"
     assert dashboard.submit("set", "broken", "{", "JSON").startswith("Invalid JSON")
     assert http.get_key("broken").ok()["found"] is False
+    dashboard.submit("get", "greeting")
     assert dashboard.submit("delete", "greeting") == "Deleted “greeting”"
     assert dashboard.submit("delete", "greeting") == "“greeting” does not exist"
     assert dashboard.submit("get", "").startswith("Enter a key")

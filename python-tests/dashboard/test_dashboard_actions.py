@@ -1,5 +1,6 @@
 """An action does what the screen shows, and does it once."""
 
+import re
 from collections.abc import Iterator
 
 import pytest
@@ -13,6 +14,10 @@ from raft_py import RaftClient
 
 CLUSTER_ARGUMENTS = LONG_ELECTION_TIMEOUTS
 DASHBOARD_VIEW = "keys?key=k"
+KEEP_ARMED = """() => {
+  const plain = setTimeout;
+  window.setTimeout = (action, ms) => plain(action, ms === 3000 ? 600_000 : ms);
+}"""
 expect.set_options(timeout=TIMEOUT_MS)
 
 
@@ -112,7 +117,7 @@ def test_a_conflict_shows_the_whole_value(editor: Dashboard, client: RaftClient)
 
 def test_base64_and_text_stand_for_the_same_bytes(editor: Dashboard, client: RaftClient) -> None:
     def switch(name: str) -> str:
-        editor.page.get_by_role("radio", name=name).check()
+        editor.page.get_by_role("radio", name=name).click()
         return editor.find("#value").input_value()
 
     client.set("crlf", b"a\r\nb")
@@ -217,3 +222,120 @@ def test_an_edited_job_keeps_its_exception(
     client.set(client.keys("mail/failed/")[0], "anne")
     dashboard = open_dashboard(node, view="queues")
     assert "no such user" in dashboard.text(".jobs .exception")
+
+
+def test_base64_with_stray_bits_is_refused(editor: Dashboard, client: RaftClient) -> None:
+    client.set("binary", b"\xde\xad\xbe\xef")
+    editor.submit("get", "binary")
+    assert editor.submit("set", "binary", "3q2+7x==", "Base64").startswith("Invalid Base64")
+    assert client.get("binary") == b"\xde\xad\xbe\xef"
+    assert editor.submit("set", "binary", "3q2+7g==", "Base64") == "Set “binary”"
+    assert client.get("binary") == b"\xde\xad\xbe\xee"
+
+
+@pytest.mark.parametrize(
+    ("text", "hint", "stored"),
+    [
+        ('{"$base64":"hello"}', "the object", {"$base64": "hello"}),
+        ('{"$base64":"3q2+7x=="}', "the object", {"$base64": "3q2+7x=="}),
+        ('{"\\u0024base64":"aGk\\u003d"}', "2 bytes", b"hi"),
+    ],
+)
+def test_json_stands_for_bytes_exactly_if_the_node_says_so(
+    editor: Dashboard, client: RaftClient, text: str, hint: str, stored: object
+) -> None:
+    client.set("k", b"\xff")
+    editor.submit("get", "k")
+    editor.find("#value").fill("")
+    editor.page.get_by_role("radio", name="JSON").check()
+    editor.find("#as-bytes").uncheck()
+    editor.find("#value").fill(text)
+    assert editor.text("#stored-as").startswith(f"Stored as {hint}")
+    assert editor.submit("set", "k") == "Set “k”"
+    assert client.get("k") == stored
+    offer(editor, "Undo").click()
+    eventually(lambda: client.get("k") == b"\xff", "the bytes are back")
+
+
+def test_a_refused_conversion_keeps_the_format(editor: Dashboard, client: RaftClient) -> None:
+    client.set("binary", binary := b"\x00\xff\x10\x80\x00\n")
+    editor.submit("get", "binary")
+    editor.page.get_by_role("radio", name="Text").click()
+    assert "was not converted" in editor.text("#outcome")
+    assert editor.submit("set", "binary") == "Set “binary”"
+    assert client.get("binary") == binary
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "says"),
+    [(None, 600_000, "It now expires in 9 min."), (600_000, None, "It no longer expires.")],
+)
+def test_a_conflict_names_a_changed_ttl(
+    editor: Dashboard, node: Node, before: int | None, after: int | None, says: str
+) -> None:
+    node.http.post("/api/set", {"key": "k", "value": "a", "ttl_ms": before}).ok()
+    editor.submit("get", "k")
+    node.http.post("/api/set", {"key": "k", "value": "a", "ttl_ms": after and after - 1}).ok()
+    editor.submit("set", "k", "mine")
+    assert f"{says} Overwrite keeps that." in editor.text("#outcome")
+    editor.screenshot("conflict-with-ttl")
+    offer(editor, "Overwrite").click()
+    expect_result(editor, "Set “k”")
+    assert bool(node.http.get("/api/keys?key=k").ok()["items"][0].get("lease")) == bool(after)
+
+
+def test_a_row_deletes_only_the_value_that_it_showed(editor: Dashboard, client: RaftClient) -> None:
+    row = editor.row("k")
+    expect(row.locator(".value")).to_have_text('"first"')
+    # The button stays armed, however slow the host is.
+    editor.page.evaluate(KEEP_ARMED)
+    row.locator("button.danger").click()
+    client.set("k", "unseen")
+    expect(row.locator(".value")).to_have_text('"unseen"')
+    row.get_by_role("button", name="Confirm").press("Enter")
+    expect(row.locator(".said .title")).to_have_text("“k” has changed since you read it")
+    assert (row.locator(".said pre").inner_text(), client.get("k")) == ('"unseen"', "unseen")
+    editor.screenshot("row-asks")
+    row.get_by_role("button", name="Delete anyway").click()
+    expect(row.locator(".said .title")).to_have_text("Deleted")
+
+
+def test_the_form_asks_before_it_deletes_an_unread_key(editor: Dashboard, client: RaftClient) -> None:
+    client.set("unread", "precious")
+    assert editor.submit("delete", "unread") == "“unread” has a value that you have not read"
+    assert (editor.text("#outcome pre"), client.get("unread")) == ('"precious"', "precious")
+    offer(editor, "Delete anyway").click()
+    expect_result(editor, "Deleted “unread”")
+
+
+@pytest.mark.parametrize("existing", [7, b"\xff"])
+def test_an_overwritten_type_is_not_kept_for_another_key(
+    editor: Dashboard, client: RaftClient, existing: object
+) -> None:
+    client.set("taken", existing)
+    editor.find("#key").fill("taken")
+    editor.find("#value").fill("8")
+    editor.find("#do-set").click()
+    offer(editor, "Overwrite").click()
+    expect_result(editor, "Set “taken”")
+    assert editor.submit("set", "free") == "Set “free”"
+    assert client.get("free") == "8"
+
+
+def test_a_changing_row_keeps_its_clicks_and_stays_open(editor: Dashboard, client: RaftClient) -> None:
+    def change(n: int) -> None:
+        client.set("busy", {"n": n, "text": "x" * 3000, "end": n})
+        expect(row.locator(".value")).to_contain_text(re.compile(f'"n": ?{n}'))
+
+    row = editor.row("busy")
+    # From the second version on, the row names it, which moves the button.
+    change(9)
+    change(0)
+    for n, name in enumerate(("Format", "Show all"), 1):
+        row.get_by_role("button", name=name).hover()
+        editor.page.mouse.down()
+        change(n)
+        editor.page.mouse.up()
+    expect(row.locator(".formatted")).to_be_visible()
+    change(3)
+    expect(row.locator(".value")).to_contain_text(re.compile('"end": ?3'))

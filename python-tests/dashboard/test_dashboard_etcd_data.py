@@ -141,8 +141,7 @@ def test_saving_changes_only_what_was_edited(
         dashboard.submit("get", str(key))
         if is_edited:
             dashboard.find("#value").fill(dashboard.find("#value").input_value().replace("7", "8"))
-        is_refused = media == "json" and b"$base64" in value
-        assert dashboard.submit("set", str(key)) == (f"“{key}” was not set" if is_refused else f"Set “{key}”")
+        assert dashboard.submit("set", str(key)) == f"Set “{key}”"
         after = http.get(f"/api/raw/{key}")
         assert after.headers["content-type"] == before.headers["content-type"]
         assert after.body == (before.body.replace(b"7", b"8") if is_edited else before.body)

@@ -33,6 +33,15 @@ class Ledger(Database):
     """
 
 
+class Notes(Database):
+    tables = "CREATE TABLE notes (body, author)"
+
+    @replicated
+    def write(self, body):
+        self.db.execute("DELETE FROM notes")
+        self.db.execute("INSERT INTO notes VALUES (?, 'ann')", (body,))
+
+
 @pytest.fixture(scope="module")
 def server():
     with solo(shared={"shop": Shop(), "ledger": Ledger()}) as node:
@@ -141,3 +150,24 @@ def test_each_halted_replica_can_be_chosen(browser, make_dashboard_server, tmp_p
             assert_usable(page, "halted")
             page.assert_clean(*origins)
             page.close()
+
+
+def test_a_long_cell_is_folded_and_can_be_opened(browser):
+    with solo(shared={"notes": (notes := Notes())}) as node:
+        notes.write(text := f"first line\n{MARKUP}\n{'word ' * 1000}the end")
+        page = Dashboard(browser, f"http://{node.address}/", view="objects?object=notes&path=notes")
+        body, author = page.find("#data-rows td").first, page.find("#data-rows td").last
+        expect(author).to_be_in_viewport(ratio=1)
+        assert body.inner_text().startswith(f"first line\n{MARKUP}")
+        assert_usable(page, "long-cell")
+        press(page, "Show all", "button")
+        expect(body).to_contain_text("the end")
+        assert body.text_content().startswith(text)
+        expect(author).to_be_in_viewport()
+        assert_usable(page, "opened-cell")
+        press(page, "Show less", "button")
+        notes.write("another " * 200)
+        press(page, "Show all", "button")
+        expect(body).to_contain_text("The row has changed")
+        page.assert_clean()
+        page.close()

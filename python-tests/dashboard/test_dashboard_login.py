@@ -9,11 +9,14 @@ from pathlib import Path
 
 import pytest
 from playwright.sync_api import Browser, expect
-from raft_harness import LONG_ELECTION_TIMEOUTS
+from raft_harness import LONG_ELECTION_TIMEOUTS, TIMEOUT, eventually
 from raft_harness.browser import ARGUMENTS, BROWSER, TIMEOUT_MS, Dashboard
 from raft_harness.c_toolchain import require_tools
 from raft_harness.cli import run
+from raft_harness.job_queues import fail_job
+from raft_harness.path_proxy import path_prefix_proxy
 from raft_harness.tls import TlsCluster
+from raft_py import RaftClient, Tls
 
 ROOT = "the-token-of-all-nodes"
 expect.set_options(timeout=TIMEOUT_MS)
@@ -91,3 +94,73 @@ def test_a_login_over_tls_continues_on_another_node(secured: TlsCluster, dashboa
         assert dashboard.submit("set", "over/tls", "1") == "Set “over/tls”"
     finally:
         secured[0].start().wait_healthy()
+
+
+def test_a_cancelled_logout_keeps_the_token_and_the_draft(dashboard: Dashboard) -> None:
+    dashboard.page.on("dialog", lambda dialog: dialog.dismiss())
+    log_in(dashboard, ROOT)
+    expect(dashboard.find("#outcome .title")).to_contain_text("“private” is")
+    dashboard.find("#value").fill("draft")
+    dashboard.open_view("members").find("#logout").click(no_wait_after=True)
+    expect(dashboard.find("#outcome .title")).to_have_text("You have unsaved changes", use_inner_text=True)
+    assert dashboard.submit("set", "private") == "Set “private”"
+    dashboard.find("#value").fill("another draft")
+    dashboard.find("#logout").click()
+    dashboard.page.get_by_role("button", name="Discard them and log out").click()
+    expect(dashboard.find("#login")).to_be_visible()
+    assert dashboard.page.evaluate("() => sessionStorage.length") == 0
+
+
+def test_the_title_asks_for_a_login_after_a_revocation(secured: TlsCluster, dashboard: Dashboard) -> None:
+    http = secured[0].http
+    log_in(dashboard, http.post("/api/tokens", {"name": "brief", "role": "read"}).ok()["token"])
+    dashboard.wait_health("ok")
+    http.request("DELETE", "/api/tokens/brief").ok()
+    dashboard.page.wait_for_selector('body[data-old="true"][data-login="true"]')
+    assert dashboard.page.title() == "⚠ Raft: Log in to see the cluster"
+
+
+@pytest.mark.parametrize("role", ["admin", "read"])
+@pytest.mark.parametrize("through", ["tls", "proxy"])
+def test_every_view_works_with_a_token(
+    secured: TlsCluster, dashboard: Dashboard, through: str, role: str
+) -> None:
+    node = secured.wait_for_leader()
+    name = f"{through}-{role}"
+    token = node.http.post("/api/tokens", {"name": name, "role": role}).ok()["token"]
+    node.http.post("/api/set", {"key": f"{name}/session", "value": "leased", "ttl_ms": 600_000}).ok()
+    tls = Tls(ca=secured.certificates.authority)
+    with (
+        RaftClient([node.address], token=ROOT, tls=tls, timeout=TIMEOUT) as client,
+        path_prefix_proxy(node, secured.certificates.context()) as origin,
+    ):
+        queue = fail_job(client, name, "ann", "no such user")
+        if through == "proxy":
+            dashboard.url = f"{origin}/raft/"
+            dashboard.page.goto(dashboard.url)
+            dashboard.requests.clear()
+        log_in(dashboard, token)
+        dashboard.wait_health("ok")
+        expect(dashboard.open_view("members").find(".card")).to_have_count(3)
+        expect(dashboard.open_view("history").find("#history")).to_contain_text("was elected leader")
+        expect(dashboard.open_view("leases").find("#lease-rows")).to_contain_text(f"{name}/session")
+        dashboard.open_view("keys").find("#prefix").fill(f"{name}/s")
+        expect(dashboard.row(f"{name}/session").locator(".value")).to_have_text('"leased"')
+        dashboard.open_view("queues").page.get_by_role("link", name=f"1 failed in {name}").click()
+        expect(dashboard.find("#job-rows .exception")).to_have_text("ValueError: no such user")
+        retry = dashboard.page.get_by_role("button", name="Retry all")
+        if role == "read":
+            expect(retry).to_be_hidden()
+            expect(dashboard.find("#manage")).to_be_hidden()
+        else:
+            retry.click()
+            dashboard.page.get_by_role("button", name="Retry 1 job").click()
+            eventually(lambda: queue.counts().waiting == 1, "the job is requeued")
+            assert dashboard.submit("set", f"{name}/new", "1") == f"Set “{name}/new”"
+            dashboard.find("#manage").click()
+            dashboard.page.get_by_role("radio", name="Snapshot").check()
+            dashboard.find("#manage-go").click()
+            dashboard.page.get_by_role("button", name="Confirm").click()
+            expect(dashboard.find("#manage-outcome")).to_contain_text("The snapshot ends at entry")
+        if through == "proxy":
+            assert [url for url in dashboard.requests if not url.startswith(dashboard.url)] == []

@@ -1,11 +1,20 @@
 """What the dashboard says about members and operations is true, also after the cluster has changed."""
 
+import re
+import signal
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from types import SimpleNamespace
+
 import pytest
-from playwright.sync_api import Route, expect
-from raft_harness import Cluster, JoiningNode, MakeCluster, eventually
+from playwright.sync_api import Browser, Route, expect
+from raft_harness import LONG_ELECTION_TIMEOUTS, Cluster, JoiningNode, MakeCluster, eventually
 from raft_harness.browser import TIMEOUT_MS, Dashboard
 from raft_harness.browser_fixtures import MakeDashboardServer, OpenDashboard
-from raft_harness.ports import free_ports
+from raft_harness.http import Http
+from raft_harness.ports import free_ports, is_free
+from raft_harness.process import Process, server_binary
 
 expect.set_options(timeout=TIMEOUT_MS)
 
@@ -141,3 +150,75 @@ def test_silent_members_are_not_promised_as_a_reserve(
         node.pause()
     eventually(lambda: "1 of 3 members are up" in dashboard.text("#sentence"), "both are silent")
     assert "tolerates" not in dashboard.text("#health-note")
+
+
+@pytest.mark.parametrize("operation", ["Add", "Replace"])
+def test_a_new_member_that_times_out_has_not_started(
+    stable_cluster: Cluster,
+    open_dashboard: OpenDashboard,
+    make_dashboard_server: MakeDashboardServer,
+    operation: str,
+) -> None:
+    def hurry(route: Route) -> None:
+        route.continue_(url=route.request.url.replace("timeout_ms=60000", "timeout_ms=3000"))
+
+    address = f"127.0.0.1:{free_ports(1)[0]}"
+    dashboard = open_dashboard(make_dashboard_server(stable_cluster)).wait_health("ok")
+    dashboard.page.route("**/api/members?*", hurry)
+    choose(dashboard, operation)
+    if operation == "Replace":
+        dashboard.find("#manage-member").select_option(stable_cluster.followers()[0].node_id)
+    dashboard.find("#manage-name").fill("node_3")
+    dashboard.find("#manage-address").fill(address)
+    confirm(dashboard)
+    result = dashboard.find("#manage-outcome")
+    expect(result).to_contain_text("Still in progress")
+    assert f"node_3 has not started, or the leader cannot reach it at {address}." in result.inner_text()
+    assert "no answer in time" not in result.inner_text()
+
+
+def test_a_page_links_to_members_that_it_may_not_reach(stable_cluster: Cluster, browser: Browser) -> None:
+    old = list(stable_cluster)
+    dashboard = Dashboard(browser, f"http://{old[0].address}/").wait_health("ok")
+    new = JoiningNode(stable_cluster, "node_3", free_ports(1)[0])
+    stable_cluster.nodes.append(new)
+    new.start()
+    old[0].http.post("/api/members", {"node_id": "node_3", "address": new.address}).ok()
+    old[0].http.post("/api/transfer", {"node_id": "node_3"}).ok()
+    for node in old:
+        new.http.request("DELETE", f"/api/members/{node.node_id}").ok()
+    expect(dashboard.card("node_3")).to_have_attribute("data-state", "leader")
+    for node in old:
+        node.kill()
+    dashboard.wait_health("lost")
+    expect(dashboard.find("#sentence")).to_have_text("This page cannot connect to the newer members")
+    dashboard.screenshot("newer-members")
+    dashboard.find("#health").get_by_role("link", name="node_3").click()
+    expect(dashboard.find("#sentence")).to_have_text("node_3 is up, as a single node")
+    dashboard.close()
+
+
+def test_a_local_cluster_starts_after_a_member_was_removed(
+    open_dashboard: OpenDashboard, tmp_path: Path
+) -> None:
+    first = next(port for port in free_ports(50) if all(is_free(port + n) for n in (1, 2, 3)))
+    command = [server_binary(), "cluster", "--base-port", str(first), "--dashboard-port", str(first + 3)]
+
+    @contextmanager
+    def run_cluster(log: str) -> Iterator[str]:
+        process = Process([*command, *LONG_ELECTION_TIMEOUTS], tmp_path / log, tmp_path)
+        try:
+            eventually(lambda: "Ctrl-C stops" in process.output(), "it prints its ports")
+            yield process.output()
+        finally:
+            process.send(signal.SIGINT)
+            process.wait()
+
+    with run_cluster("first.log"):
+        Http("127.0.0.1", first + 1).request("DELETE", "/api/members/node_0").ok()
+    with run_cluster("second.log") as output:
+        assert "A cluster of 2 nodes is running" in output
+        assert re.search(r"node_0 .*, removed from the cluster", output)
+        assert f":{first}/api" not in output
+        url = output.partition("The dashboard is at ")[2].split()[0]
+        expect(open_dashboard(SimpleNamespace(url=url)).find("#sentence")).to_contain_text("All 2 members")

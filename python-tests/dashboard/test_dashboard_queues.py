@@ -1,5 +1,6 @@
 """The Queues view."""
 
+import re
 from collections.abc import Iterator
 
 import pytest
@@ -114,3 +115,57 @@ def test_a_job_that_has_failed_again_is_left_alone(
         expect(dashboard.find("#job-outcome")).to_contain_text(outcome)
     expect(dashboard.find(".jobs .exception")).to_have_text("No exception was recorded.")
     assert queue.counts() == QueueCounts(0, 0, 0, 1)
+
+
+@pytest.mark.parametrize(
+    ("verb", "past", "waiting"), [("Retry", "requeued", 59), ("Discard", "discarded", 0)]
+)
+def test_all_failed_jobs_are_those_that_were_counted(
+    shared_cluster: Cluster,
+    client: RaftClient,
+    open_dashboard: OpenDashboard,
+    verb: str,
+    past: str,
+    waiting: int,
+) -> None:
+    for n in range(60):
+        queue = fail_job(client, "mail", n)
+    other = fail_job(client, "other", "kept")
+    dashboard = open_dashboard(shared_cluster[0], view="queues?queue=mail&state=failed")
+    for choice in ("Cancel", None):
+        dashboard.page.get_by_role("button", name=f"{verb} all").click()
+        confirm = dashboard.page.get_by_role("button", name=f"{verb} 60 jobs")
+        confirm.wait_for()
+        if choice:
+            dashboard.page.get_by_role("button", name=choice).click()
+    assert_accessible(dashboard.page)
+    dashboard.screenshot(f"{verb.lower()}-all")
+    client.set(client.keys("mail/failed/")[0], "edited")
+    fail_job(client, "mail", "later")
+    confirm.click()
+    outcome = f"59 of 60 jobs were {past}. 1 had changed, and was left alone."
+    expect(dashboard.find("#job-outcome")).to_have_text(outcome)
+    expect(dashboard.find("#job-rows pre")).to_have_text(['"edited"', '"later"'])
+    assert (queue.counts(), other.counts().failed) == (QueueCounts(waiting, 0, 0, 2), 1)
+
+
+def test_retrying_all_stops_at_an_error(
+    shared_cluster: Cluster, client: RaftClient, open_dashboard: OpenDashboard
+) -> None:
+    queue = fail_job(client, "mail", "ann")
+    dashboard = open_dashboard(shared_cluster[0], view="queues?queue=mail&state=failed", size=NARROW)
+    dashboard.page.route("**/api/queues/failed*", lambda route: route.abort())
+    dashboard.page.get_by_role("button", name="Retry all").click()
+    confirm = dashboard.page.get_by_role("button", name="Retry 1 job")
+    confirm.wait_for()
+    assert_fits(dashboard.page)
+    confirm.click()
+    expect(dashboard.find("#job-outcome")).to_contain_text("0 of 1 job was requeued. The request got no")
+    assert queue.counts().failed == 1
+
+
+def test_a_cut_exception_has_a_mark(
+    shared_cluster: Cluster, client: RaftClient, open_dashboard: OpenDashboard
+) -> None:
+    fail_job(client, "mail", "ann", "🙂" * 2000)
+    expect(open_dashboard(shared_cluster[0]).find(".jobs .exception")).to_contain_text(re.compile("🙂…$"))

@@ -53,50 +53,59 @@ export class Changes {
   /**
    * Sets a key to a JSON text, or to the `{ json, error }` that a function returns just before the write.
    * `seen` is the revision that the user saw: null for a key that was not set, UNREAD, or undefined
-   * for any. `lease` is an Expiry (ttl.js), or null for none; by default, the key keeps its lease, or
-   * `seenLease` if the key is gone. `label` is for the button that confirms a conflict.
+   * for any. `seenLease` is the lease that the user saw. `lease` is an Expiry (ttl.js), or null for none; by default,
+   * the key keeps its lease, or `seenLease` if the key is gone. `label` is for the button that confirms a conflict.
    */
   set(key, json, seen, lease, { seenLease = null, label = OVERWRITE } = {}) {
-    const change = (before) => {
+    const change = (before, shown) => {
       const value = typeof json === "function" ? json() : { json };
       if (value.error !== undefined) return outcome("error", value.error, []);
-      if (becomesBytes(value.json, before.json)) {
+      if (becomesBytes(value.json)) {
         const reason = "An object whose only field is $base64 stands for bytes. Add another field.";
         return outcome("error", `${quoted(key)} was not set`, [reason]);
       }
-      const kept = before.json === null ? seenLease : before.lease;
-      const restart = (end) => this.set(key, json, before.revision, end, { label });
+      const kept = shown.json === null ? seenLease : shown.lease;
+      const restart = (end) => this.set(key, json, before.revision, end, { seenLease: before.lease, label });
       return this.#set(key, value.json, before, lease === undefined ? kept : lease, newName(), restart);
     };
-    return this.#change(key, seen, label, change);
+    const ofTtl = `${label} ${lease === undefined ? "keeps" : "replaces"} that.`;
+    return this.#change({ key, label, change, ofTtl }, seen, seenLease);
   }
 
-  /** Deletes a key; `seen` as above. */
-  delete(key, seen) {
-    return this.#change(key, seen, DELETE, (before) => this.#delete(key, before, newName()));
+  /** Deletes a key; `seen` and `seenLease` as above. */
+  delete(key, seen, seenLease = null) {
+    const change = (before) => this.#delete(key, before, newName());
+    return this.#change({ key, label: DELETE, change, ofTtl: "" }, seen, seenLease);
   }
 
-  /** `change(before)` changes a key that is as in `before`. It leads to null if the key is not so any more. */
-  async #change(key, seen, label, change, wasAsked = false) {
+  /**
+   * `request.change(before, shown)` changes a key that is as in `before`. It leads to null if the key is not so any
+   * more. `shown` is the key as the user knows it. `asked` is the key as the last prompt has shown it, if there was one.
+   */
+  async #change(request, seen, seenLease, asked = null) {
+    const { key, label, change } = request;
     let before;
     for (let tries = 0; ; tries += 1) {
       try {
         before = { key, ...(await this.#api.get(key)) };
       } catch (error) {
-        return failed(error, false, [[AGAIN, () => this.#change(key, seen, label, change, wasAsked)]]);
+        return failed(error, false, [[AGAIN, () => this.#change(request, seen, seenLease, asked)]]);
       }
       if (before.json === null && label === DELETE) {
         return outcome("missing", `${quoted(key)} does not exist`, ["Nothing was deleted."], { entry: before });
       }
       if (tries === TRIES || ![undefined, before.revision].includes(seen === UNREAD ? null : seen)) break;
-      const done = await change(before);
+      const done = await change(before, asked ?? before);
       if (done !== null) return done;
     }
-    const title = `${quoted(key)} ${seen === UNREAD ? "already exists" : "has changed since you read it"}`;
+    const unread = label === DELETE ? "has a value that you have not read" : "already exists";
+    const title = `${quoted(key)} ${seen === UNREAD ? unread : "has changed since you read it"}`;
     const lines = before.json === null ? ["It was deleted."] : [`Revision ${before.revision} set it to:`, valueBlock(before.json)];
-    const action = wasAsked
-      ? [WHATEVER, () => this.#change(key, undefined, label, change, true)]
-      : [label, () => this.#change(key, before.revision, label, change, true)];
+    const ttl = describeTtl(before, seenLease, seen === UNREAD);
+    if (ttl !== null) lines.push(`${ttl} ${request.ofTtl}`.trim());
+    const action = asked === null
+      ? [label, () => this.#change(request, before.revision, before.lease, before)]
+      : [WHATEVER, () => this.#change(request, undefined, before.lease, before)];
     return outcome("ask", title, lines, { actions: [action], existing: label === OVERWRITE ? before.json : null });
   }
 
@@ -109,7 +118,7 @@ export class Changes {
       const entry = { key, json, revision, lease, isWritten: true };
       const lines = [`Committed at revision ${revision}.${ending(lease)}`];
       if (before.json === null || (before.json === json && lease === before.lease)) return outcome("done", `Set ${quoted(key)}`, lines, { entry });
-      const actions = [["Undo", () => this.set(key, before.json, revision, before.lease, { label: UNDO })]];
+      const actions = [["Undo", () => this.set(key, before.json, revision, before.lease, { seenLease: lease, label: UNDO })]];
       return outcome("done", `Set ${quoted(key)}`, [...lines, "Previous value:", valueBlock(before.json)], { entry, actions });
     } catch (error) {
       if (error.code === "condition_failed") return null;
@@ -125,7 +134,7 @@ export class Changes {
   }
 
   async #delete(key, before, name) {
-    const retry = async () => (await this.#delete(key, before, name)) ?? this.delete(key, before.revision);
+    const retry = async () => (await this.#delete(key, before, name)) ?? this.delete(key, before.revision, before.lease);
     try {
       const { revision } = await this.#api.delete(key, before.revision, name);
       this.#changed();
@@ -157,6 +166,12 @@ function failed(error, isWrite, actions) {
   }
   const isBusy = error.status === 429 || error.status >= 500;
   return outcome("error", error.message, [error.detail], { actions: isBusy ? actions : [] });
+}
+
+/** What a prompt says about the expiry of a key; null if it has none, and had none. */
+function describeTtl({ json, lease }, seenLease, isUnread) {
+  if (lease === null) return json === null || seenLease === null ? null : "It no longer expires.";
+  return `It ${isUnread || lease.lease === seenLease?.lease ? "" : "now "}${describeExpiry(lease)}.`;
 }
 
 const ending = (lease) => (lease === null ? "" : ` The key ${describeExpiry(lease)}.`);

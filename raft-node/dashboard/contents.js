@@ -106,6 +106,19 @@ export class Contents {
     this.#operations.edit(key, () => this.#record(key));
   }
 
+  /** @param {() => void} logOut Called unless the user wants to keep unsaved changes, which come into view. */
+  beforeLogout(logOut) {
+    if (this.#operations.isTyped) this.#record(this.#operations.editedKey);
+    this.#operations.beforeLogout(logOut);
+  }
+
+  /** Drops what was read from a cluster that another one has replaced. */
+  forgetCluster() {
+    this.#operations.forgetRevisions();
+    this.#clear();
+    this.#turn();
+  }
+
   /** Reads again if the cluster has moved on since it was read. */
   show(model) {
     for (const row of this.#rows.values()) row.countdown?.tick();

@@ -34,6 +34,8 @@ export class Feed {
   #served = false;
   #ledAt = 0;
   #patches = new Patches();
+  /** The origins that the page's security policy has blocked. It names only the members at the time of the load. */
+  #blocked = new Set();
 
   /** The page of the node that sends the stream. */
   base = HERE;
@@ -46,6 +48,9 @@ export class Feed {
   }
 
   start() {
+    document.addEventListener("securitypolicyviolation", ({ effectiveDirective, blockedURI }) => {
+      if (effectiveDirective === "connect-src" && URL.canParse(blockedURI)) this.#blocked.add(new URL(blockedURI).origin);
+    });
     document.addEventListener("visibilitychange", () => {
       if (this.#refused) return;
       if (document.hidden) this.#rest();
@@ -57,6 +62,12 @@ export class Feed {
   /** The name of the node that served the page; null behind a proxy. */
   get home() {
     return this.#nameOf(HERE);
+  }
+
+  /** The `id` and the `page` of those of these members to which the browser does not let this page connect. */
+  blocked(members) {
+    const all = members.filter(({ role }) => role !== "none").map(({ id }) => ({ id, page: this.pages.get(id) }));
+    return all.filter(({ page }) => page !== undefined && this.#blocked.has(new URL(page).origin));
   }
 
   /** The servers for a request, the best first. */

@@ -9,10 +9,11 @@ const CLOCK_ERROR_MS = 20;
 /** How long a link waits for the nodes' histories. */
 const HISTORIES_MS = 3000;
 
-/** Describes a member of the model for a scene. */
-export function nodeOf({ id, state, status, role, history, earlier = [] }) {
-  // Histories are kept by address, which another node may have had.
-  const runs = (history ? [...earlier, history] : earlier).filter(({ node_id }) => node_id === id);
+/** Describes a member of the model for a scene of the cluster with this ID. */
+export function nodeOf({ id, state, status, role, history, earlier = [] }, clusterId) {
+  // Histories are kept by address, which another node may have had, or a node of an earlier cluster.
+  const isOwn = (run) => run.node_id === id && (run.clusterId ?? clusterId) === clusterId;
+  const runs = (history ? [...earlier, history] : earlier).filter(isOwn);
   return { id, state, term: status?.term ?? 0, voter: !["learner", "none"].includes(role), runs };
 }
 

@@ -102,6 +102,13 @@ export class History {
     this.#list();
   }
 
+  /** Drops what the page has seen of a cluster that another one has replaced. */
+  forgetCluster() {
+    this.#before = null;
+    this.#seen = [];
+    this.add("unknown", "This is a new cluster: the previous one’s events are not shown");
+  }
+
   /** Adds an event of the page itself. It is listed with the next model. */
   add(state, words) {
     if (this.#scene !== null) this.#seen.push({ state, words, after: this.#scene.now, at: this.#scene.now });

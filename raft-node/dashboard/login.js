@@ -47,8 +47,11 @@ export class Login {
   /** Whether the page has data that a node sent to an earlier token, or without one. */
   #hasData = false;
 
-  /** `onToken()` is called when there is a new token to try. */
-  constructor(onToken) {
+  /**
+   * `onToken()` is called when there is a new token to try. `beforeLogout(logOut)` calls its argument once the page
+   * has nothing to lose, so that the browser does not offer to cancel the reload.
+   */
+  constructor(onToken, beforeLogout) {
     this.#onToken = onToken;
     byId("login").addEventListener("submit", (event) => {
       event.preventDefault();
@@ -58,11 +61,11 @@ export class Login {
     addEventListener("hashchange", () => {
       if (takeSecret()) this.#start();
     });
-    byId("logout").addEventListener("click", () => {
+    byId("logout").addEventListener("click", () => beforeLogout(() => {
       keep(null);
       // So nothing that the token has shown stays in the page.
       location.reload();
-    });
+    }));
     hidden(byId("logout"), token === null);
   }
 

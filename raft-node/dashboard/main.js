@@ -34,6 +34,8 @@ let heardAt = 0;
 let sentAt = 0;
 let cut = true;
 let followed = null;
+/** The last cluster ID that was known. A restore or an emptied data directory changes it. */
+let clusterId = null;
 let tickedAt = Date.now();
 /** When the page was last hidden, asleep or cut off: until then nothing was heard, which means nothing. */
 let awakeSince = 0;
@@ -50,6 +52,8 @@ const feed = new Feed({
     followed = event.served_by;
     const isFirst = model === null;
     model = read(event, heardAt, model);
+    if (clusterId !== null && model.clusterId !== null && model.clusterId !== clusterId) forgetCluster();
+    clusterId = model.clusterId ?? clusterId;
     permissions.load();
     if (isFirst) {
       openLocation();
@@ -81,7 +85,7 @@ const navigation = new Navigation(() => {
   if (model !== null) openLocation();
   show();
 });
-const login = new Login(() => feed.restart());
+const login = new Login(() => feed.restart(), (logOut) => contents.beforeLogout(logOut));
 const api = new Api(feed);
 const changes = new Changes(api, () => contents.refresh());
 const operations = new Operations(changes);
@@ -96,6 +100,12 @@ const manage = new Manage();
 const permissions = new Permissions(api, (allowed) => manage.restrict(allowed));
 const members = new Members();
 const summary = new Summary();
+
+function forgetCluster() {
+  history.forgetCluster();
+  contents.forgetCluster();
+  queues.forgetCluster();
+}
 
 /** Passes the URL's parameters to its view. */
 function openLocation() {
@@ -117,10 +127,10 @@ function show() {
   if (model === null) return;
   attribute(document.body, "data-old", String(old));
   members.show(model, now, cut);
-  summary.show(model, old);
+  summary.show(model, old, feed.blocked(model.members));
   showObjects(model);
   inspector.show(model);
-  const scene = scenes.of(model.members.map(nodeOf), sentAt);
+  const scene = scenes.of(model.members.map((member) => nodeOf(member, model.clusterId)), sentAt);
   happened.show(scene);
   history.show(model, scene);
   if (old) contents.lost();
@@ -145,7 +155,8 @@ function link(old, silent) {
     text(byId("link-text"), "Reconnecting");
   } else {
     attribute(element, "data-state", "old");
-    text(byId("link-text"), followed === null ? "The dashboard's server is not responding" : "No node is responding");
+    const nodes = feed.blocked(model.members).length > 0 ? "Disconnected" : "No node is responding";
+    text(byId("link-text"), followed === null ? "The dashboard's server is not responding" : nodes);
   }
 }
 

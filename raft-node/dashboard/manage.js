@@ -134,7 +134,8 @@ export class Manage {
       }
       this.#draw();
     }
-    return { ...outcome, plan };
+    const delay = outcome.isTimeout && this.#model?.leader ? plan.explainDelay?.(this.#model) : null;
+    return { ...outcome, lines: delay ?? outcome.lines, plan };
   }
 
   #tell(outcome) {

@@ -149,7 +149,8 @@ function complete({ servedBy, quorum, members: seen, now, isFirst, leaderlessSin
     objects: objectsOf(reference?.status),
     keys: reference?.status.keys ?? null,
     quota: reference?.quota ?? null,
-    clusterId: members.map((member) => member.status?.cluster_id).find((id) => id) ?? null,
+    // A member that is down may have been in an earlier cluster.
+    clusterId: [reference, ...up, ...members].map((member) => member?.status?.cluster_id).find((id) => id) ?? null,
   };
   const told = { ...model, answers: answersOf(model) };
   const verdict = judge(told);

@@ -126,6 +126,20 @@ export class Operations {
     });
   }
 
+  /** @param {() => void} logOut Called once the form has nothing to lose. */
+  beforeLogout(logOut) {
+    this.#unlessTyped("Discard them and log out", () => {
+      this.#reset(null);
+      logOut();
+    });
+  }
+
+  /** Another cluster has replaced the one that was read, and uses its revisions for other values. The user's text stays. */
+  forgetRevisions() {
+    this.#dismiss();
+    if (this.#seen?.revision) this.#seen.revision = 0;
+  }
+
   /** Runs `action`, but asks first if it would discard the user's text. */
   #unlessTyped(label, action) {
     if (!this.isTyped) return void action();
@@ -143,6 +157,7 @@ export class Operations {
     // Until its value is here, a set has to ask: no revision is 0.
     this.#seen = key === null ? null : { key, revision: 0 };
     this.#isTypeChosen = false;
+    this.#ownType = null;
     this.#fill("text", "");
     hidden(byId("use"), false);
     byId("use").scrollIntoView({ block: "nearest" });
@@ -213,7 +228,8 @@ export class Operations {
     const isCrlf = this.#loaded?.key === this.#key && this.#loaded.isCrlf;
     const converted = this.#kind === "base64" ? textToBase64(field.value, isCrlf) : base64ToText(field.value, isCrlf);
     if (converted === null) {
-      this.#refuse("The Base64 was not converted, because it does not stand for text that can be edited.", field);
+      this.form.elements.kind.value = this.#filledFormat;
+      this.#refuse("The Base64 was not converted, because it does not stand for text that can be edited. To enter text, clear it first.", field);
       return;
     }
     field.value = converted;
@@ -222,7 +238,7 @@ export class Operations {
 
   #fill(kind, value, loaded = null) {
     this.#loaded = loaded;
-    this.#ownType = null;
+    if (loaded !== null) this.#ownType = null;
     this.#isFormatChosen = false;
     this.form.elements.kind.value = kind;
     const field = byId("value");
@@ -265,14 +281,14 @@ export class Operations {
       this.#refuse(error, byId("ttl"));
       return;
     }
-    const seen = this.#seen?.key === key ? this.#seen.revision : undefined;
-    const seenLease = seen ? this.#seen.lease : null;
+    const seen = this.#seen?.key === key ? this.#seen.revision : UNREAD;
+    const seenLease = seen === UNREAD ? null : (this.#seen.lease ?? null);
     const request = { what, value, isPending: true };
     this.#request = request;
     await this.#outcomes.run(`${DOING[what]} ${quoted(key)} …`, () => {
       if (what === "get") return this.#changes.get(key);
-      if (what === "delete") return this.#changes.delete(key, seen);
-      return this.#changes.set(key, () => request.value, seen === undefined ? UNREAD : seen, expiry, { seenLease });
+      if (what === "delete") return this.#changes.delete(key, seen, seenLease);
+      return this.#changes.set(key, () => request.value, seen, expiry, { seenLease });
     }).finally(() => (request.isPending = false));
   }
 
@@ -293,6 +309,14 @@ export class Operations {
     this.#submitted = this.#fields;
     const { json, error } = this.#value;
     this.#request.value = { json, error: error && `${quoted(this.#key)} holds JSON. Enter valid JSON, or select Text to store a string.` };
+  }
+
+  /** The form's value is stored. What the user has chosen becomes the form's own type, but an adopted type does not. */
+  #settleType() {
+    if (this.#ownType !== null && this.#isFormatChosen) this.#ownType.kind = this.#kind;
+    if (this.#ownType !== null && this.#isTypeChosen) this.#ownType.asBytes = byId("as-bytes").checked;
+    this.#isTypeChosen = false;
+    this.#isFormatChosen = false;
   }
 
   /** An adopted type does not apply to another key. */
@@ -359,8 +383,7 @@ export class Operations {
     else if (this.#value.json !== json) this.#fillWith(json);
     else this.#markUnedited();
     if (json === this.#loaded?.json) this.#loaded.key = key;
-    if (json !== null) this.#isTypeChosen = this.#isFormatChosen = false;
-    this.#ownType = null;
+    if (json !== null) this.#settleType();
     return null;
   }
 }

@@ -39,7 +39,7 @@ export async function carryOut({ request, done }, signal) {
 
 function refusal(error, method) {
   if (error.status === 504 && method !== "GET") {
-    return outcome("unsure", "Still in progress", "The cluster may still finish it. Retry to continue waiting.", error.detail);
+    return { ...outcome("unsure", "Still in progress", "The cluster may still finish it. Retry to continue waiting."), isTimeout: true };
   }
   return outcome("error", error.message, error.detail);
 }

@@ -16,6 +16,8 @@ export class Patches {
     this.#frame = name === "changes" ? patched(this.#frame, data.patch) : { now_us: Date.now() * 1000, ...data };
     const members = this.#frame.members.map((member, at) => {
       const { history, earlier } = this.#remember(member.address, member.history ?? null, data.notes?.[at]);
+      // A run learns the ID of its cluster after its start, and then keeps it.
+      if (history !== null) history.clusterId ??= member.status?.cluster_id;
       return { ...member, history, earlier };
     });
     return { ...this.#frame, members };
@@ -29,7 +31,7 @@ export class Patches {
     const earlier = same !== null || known.history === null ? known.earlier : [...known.earlier, known.history].slice(-MOST_RUNS);
     const events = merged(same?.events, notes?.events, "id", MOST_EVENTS);
     const samples = merged(same?.samples, notes?.samples, "seq", MOST_SAMPLES);
-    const now = { head, history: { ...head, events, samples }, earlier };
+    const now = { head, history: { ...head, events, samples, clusterId: same?.clusterId }, earlier };
     this.#known.set(address, now);
     return now;
   }

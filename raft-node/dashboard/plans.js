@@ -2,7 +2,7 @@
 //
 // A plan has a `title`, `lines` of text, and either an `obstacle` or a `request`. `before` and `after` describe the
 // voters, `warning` names a risk, and `commands` are for a shell. `done(answer)` says what came of the request, and
-// `isInEffect(model)` whether the cluster is as the request leaves it.
+// `isInEffect(model)` whether the cluster is as the request leaves it. `explainDelay(model)` has the lines for a timeout.
 
 import { bytes, duration, number, plural } from "./dom.js";
 import { majorityOf } from "./picture/words.js";
@@ -138,6 +138,16 @@ function restartOfSingle(model, address) {
   return `. If ${model.leader.id} runs as a single node, you must also restart it with --join ${address} instead of --single or --peers`;
 }
 
+/** Says why a new member is no voter yet; null if the model does not show that. */
+const explainNewcomer = (name, address) => (now) => {
+  const peer = now.leader.status.peers[name];
+  if (peer === undefined || roleOf(now, name) !== "learner") return null;
+  const state = peer.reachable && peer.last_contact_ms !== null
+    ? `${name} runs, and is still catching up.`
+    : `${name} has not started, or the leader cannot reach it at ${address}. Start it with the second command.`;
+  return [state, "It is a learner meanwhile. Retry to continue waiting, or remove it."];
+};
+
 function add(model, { name, address, learner }) {
   const obstacle = wrongNewcomer(model, name, address);
   if (obstacle !== null) return { obstacle };
@@ -151,6 +161,7 @@ function add(model, { name, address, learner }) {
     commands: [client(model, ["members", "add"], [name, address], { learner }), start(model, name, address)],
     request: { method: "POST", path: "api/members", body: { node_id: name, address, learner } },
     waiting: `Waiting until ${name} runs and has caught up …`,
+    explainDelay: explainNewcomer(name, address),
     done: changed(`${name} is a ${learner ? "learner" : "voter"}`),
     isInEffect: (now) => now.members.some((it) => it.id === name && it.address === address && it.role === (learner ? "learner" : "voter")),
   };
@@ -170,6 +181,7 @@ function replace(model, { member, name, address }) {
     commands: [client(model, ["members", "replace"], [member.id, name, address]), start(model, name, address, member.id)],
     request: { method: "POST", path: "api/members", body: { node_id: name, address, replaces: member.id } },
     waiting: `Waiting until ${name} runs and has caught up …`,
+    explainDelay: explainNewcomer(name, address),
     done: changed(`${name} replaced ${member.id}`),
     isInEffect: (now) => roleOf(now, name) === "voter" && roleOf(now, member.id) === "none",
   };

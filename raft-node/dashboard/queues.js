@@ -2,24 +2,41 @@
 
 import { newName, Refused, Unreachable } from "./api.js";
 import { attribute, byId, fill, h, hidden, isolated, number, text } from "./dom.js";
+import { FailedJobs } from "./failed_jobs.js";
 import { linkTo } from "./navigation.js";
 import { Poller } from "./poller.js";
 import { visible, visibleJson, visibleKey, visibleLines } from "./values.js";
 
 const MAX_POLL_MS = 30_000;
 const STATES = ["waiting", "running", "delayed", "failed"];
+/** Nodes do not count the jobs that are done. They list those whose results are kept. */
+const LISTED_STATES = [...STATES, "done"];
+/** Workers store so many characters of an exception, and those of 0.13 do not mark the cut. */
+const MAX_ERROR_CHARACTERS = 1000;
 /** Celery acknowledges a task when it starts, and only malformed messages become failed jobs. */
 const CELERY_STATES = { running: "unacknowledged", failed: "malformed" };
 
 const stateName = (state, isCelery) => (isCelery ? CELERY_STATES[state] : null) ?? state;
 
 /**
- * @typedef {{ queue: string, id: string, key: string, revision: number, preview: string, error: string | null }} Job
+ * @typedef {{ queue: string, id: string, key: string, revision: number, preview: string, error: string | null, progress?: string | null }} Job
  * @typedef {{ id: string, key: string, status: string, name: string | null, date_done: string | null, error: string, traceback: string | null }} Task
  */
 
 /** @param {Job} job */
 const nameOf = ({ queue, id }) => `${visibleKey(id.replace(/^0+(?=\d+$)/, ""))} of ${visibleKey(queue)}`;
+
+/** @param {string} error */
+const markCut = (error) => (Array.from(error).length >= MAX_ERROR_CHARACTERS && !error.endsWith("…") ? `${error}…` : error);
+
+/** A job's row stays while its progress changes. */
+const idOfJob = (job) => JSON.stringify({ ...job, progress: null });
+
+/**
+ * @param {string} label
+ * @param {string} json The start of a value.
+ */
+const labelled = (label, json) => h("div", { class: "labelled" }, h("small", {}, label), h("pre", { class: "value" }, visibleJson(json)));
 
 const keyLink = (key, label) => h("a", { href: linkTo("keys", { prefix: key, key }) }, ...isolated(label));
 
@@ -75,26 +92,34 @@ export class Queues {
   #api;
   /** @type {{ queue: string, state: string, after: string } | null} The page of jobs; null for all queues. */
   #page = null;
+  #failed;
   #poller = new Poller("queues", MAX_POLL_MS);
 
   /** @param {import("./api.js").Api} api */
   constructor(api) {
     this.#api = api;
+    this.#failed = new FailedJobs(api, (message, isError) => this.#say(message, isError));
     byId("queue-prefix").addEventListener("input", () => this.#poller.reset());
   }
 
   /** @param {URLSearchParams} parameters */
   open(parameters) {
     const { queue = "", state, after = "" } = Object.fromEntries(parameters);
-    this.#page = queue || state ? { queue, state: STATES.includes(state) ? state : "failed", after } : null;
+    this.#page = queue || state ? { queue, state: LISTED_STATES.includes(state) ? state : "failed", after } : null;
     const title = this.#page === null ? "Latest failed jobs" : `${visibleKey(queue)}: ${this.#page.state} jobs`;
     fill(byId("jobs-title"), title, isolated);
     text(byId("job-outcome"), "");
     byId("job-rows").replaceChildren();
-    for (const id of ["no-jobs", "jobs-next", "failed-tasks"]) hidden(byId(id), true);
+    for (const id of ["no-jobs", "jobs-next", "failed-tasks", "job-states"]) hidden(byId(id), true);
     hidden(byId("queue-list"), this.#page !== null);
     hidden(byId("all-queues"), this.#page === null);
+    this.#failed.open(queue);
     this.#poller.reset();
+  }
+
+  /** Drops the jobs that were listed in a cluster that another one has replaced. */
+  forgetCluster() {
+    this.open(new URLSearchParams(this.#page ?? {}));
   }
 
   /** Reloads the view if that is due. */
@@ -120,11 +145,26 @@ export class Queues {
   /** @param {{ jobs: Job[], after: string | null, celery?: boolean }} page */
   #showJobs({ jobs, after, celery }) {
     if (celery) fill(byId("jobs-title"), `${visibleKey(this.#page.queue)}: ${stateName(this.#page.state, true)} messages`, isolated);
-    showRows(byId("job-rows"), jobs, (job) => this.#jobRow(job));
+    showRows(byId("job-rows"), jobs, (job) => this.#jobRow(job), idOfJob);
+    for (const [at, { progress }] of jobs.entries()) {
+      const element = byId("job-rows").children[at].querySelector(".progress");
+      hidden(element, !progress);
+      fill(element, progress, () => (progress ? [labelled("Progress", progress)] : []));
+    }
+    this.#failed.show(this.#page?.state === "failed" && jobs.length > 0);
+    if (this.#page !== null) this.#showStates(celery);
     hidden(byId("job-list"), this.#page === null && jobs.length === 0 && byId("job-outcome").textContent === "");
     hidden(byId("no-jobs"), jobs.length > 0);
     hidden(byId("jobs-next"), after === null);
     attribute(byId("jobs-next"), "href", linkTo("queues", { ...this.#page, after }));
+  }
+
+  /** @param {boolean} isCelery Celery keeps its results elsewhere. */
+  #showStates(isCelery) {
+    const { queue, state: current } = this.#page;
+    const link = (state) => h("a", { href: linkTo("queues", { queue, state }), "aria-current": state === current && "page" }, stateName(state, isCelery));
+    fill(byId("job-states"), [queue, current, isCelery], () => (isCelery ? STATES : LISTED_STATES).map(link));
+    hidden(byId("job-states"), false);
   }
 
   /** @param {Job} job */
@@ -132,8 +172,9 @@ export class Queues {
     const hasFailed = (this.#page?.state ?? "failed") === "failed";
     return h("li", {},
       h("div", {}, keyLink(job.key, `Job ${nameOf(job)}`), hasFailed ? this.#actions(job) : null),
-      h("pre", { class: "value" }, visibleJson(job.preview)),
-      hasFailed ? h("p", { class: "exception" }, visibleLines(job.error ?? "No exception was recorded.")) : null);
+      this.#page?.state === "done" ? labelled("Result", job.preview) : h("pre", { class: "value" }, visibleJson(job.preview)),
+      h("div", { class: "progress" }),
+      hasFailed ? h("p", { class: "exception" }, visibleLines(markCut(job.error ?? "No exception was recorded."))) : null);
   }
 
   /** @param {Job} job */
@@ -170,12 +211,20 @@ export class Queues {
       if (error.status === 412) problem = "was already retried or discarded.";
       else problem = error.status < 500 ? `was not ${action}: ${error.detail}` : `may not have been ${action}. It is safe to try again.`;
     }
+    this.#say(`Job ${nameOf(job)} ${succeeded ? `was ${action}.` : problem}`, !succeeded);
+  }
+
+  /**
+   * @param {string} message What came of an action.
+   * @param {boolean} isError
+   */
+  #say(message, isError) {
     const outcome = byId("job-outcome");
-    text(outcome, `Job ${nameOf(job)} ${succeeded ? `was ${action}.` : problem}`);
-    attribute(outcome, "data-error", String(!succeeded));
+    text(outcome, message);
+    attribute(outcome, "data-error", String(isError));
     hidden(byId("job-list"), false);
     // The list keeps its position, unless the user has to read why the job is still there.
-    outcome.focus({ preventScroll: succeeded });
+    outcome.focus({ preventScroll: !isError });
     this.#poller.reset();
   }
 }

@@ -3,6 +3,7 @@
 // Each has its time `at`, the `state` whose shape it gets, and `words`. If the page may have seen the same
 // event itself, under other words, `seenAs` has those.
 
+import { number } from "./dom.js";
 import { isDataGone } from "./picture/causes.js";
 import { isRemembered } from "./picture/past.js";
 import { amount, lasting, listed } from "./picture/words.js";
@@ -102,12 +103,21 @@ function ofSnapshots({ events }) {
   });
 }
 
+/** The large deletes. A retried request may be recorded twice. */
+function ofDeletes({ events }) {
+  const deletes = new Map(events.filter(({ kind }) => kind === "deleted").map((event) => [event.revision, event]));
+  return [...deletes.values()].map(({ at, keys, revision, count }) => {
+    const repeats = count > 1 ? ` (the last of ${number(count)} such deletes)` : "";
+    return [at, ["unknown", `${number(keys)} keys were deleted at revision ${revision}${repeats}`]];
+  });
+}
+
 /** The events in a past, in no order. */
 export function remembered(past) {
   const reigns = past.reigns
     .filter((reign) => isRemembered(past, reign))
     .map(({ leader, term, from }) => [from, ["leader", `${leader} was elected leader in term ${term}`]]);
-  return [...ofSigns(past), ...reigns, ...ofMembers(past), ...ofSnapshots(past)]
+  return [...ofSigns(past), ...reigns, ...ofMembers(past), ...ofSnapshots(past), ...ofDeletes(past)]
     .filter(([, event]) => event !== null)
     .map(([at, [state, words, seenAs]]) => ({ at, state, words, seenAs }));
 }

@@ -6,6 +6,7 @@
 import { contentOf, readable } from "./bytes.js";
 import { quoted } from "./changes.js";
 import { attribute, byId, bytes, h, hidden, isolated, number, text } from "./dom.js";
+import { Fold } from "./fold.js";
 import { Outcomes, paragraphs } from "./outcome.js";
 import { Countdown, expiryOf } from "./ttl.js";
 import { base64Size, beginning, displayed, formatted, kindOf, legible, markAsJson, sizeOf, visible, visibleJson, visibleKey, visibleLines } from "./values.js";
@@ -47,12 +48,17 @@ export class Row {
   #changes;
   #outcomes = new Outcomes((outcome) => this.#show(outcome));
   #value = h("span", { class: "value" });
+  #fold = new Fold(this.#value);
+  #details = h("span");
   #kind = h("span", { class: "kind" });
   #actions;
   #said = h("span", { class: "said", tabindex: "-1" });
   #shown = "";
   #item = null;
+  /** The revision and the lease of the key as the row shows it. */
+  #seen = null;
   #format = h("button", { type: "button", class: "plain more", "aria-expanded": "false", on: { click: () => this.#toggle() } }, "Format");
+  #formatPart = h("span", {}, " ", this.#format);
   #formatted = h("pre", { class: "formatted", tabindex: "0", hidden: true });
 
   countdown = new Countdown();
@@ -77,9 +83,13 @@ export class Row {
     this.#actions = h("span", { class: "actions" },
       opener("Edit"),
       opener("View"),
-      remover(name, () => this.#outcomes.run(`Deleting ${quoted(key)} …`, () => changes.delete(key))));
+      remover(name, () => {
+        const { revision, lease } = this.#seen;
+        return () => this.#outcomes.run(`Deleting ${quoted(key)} …`, () => changes.delete(key, revision, lease));
+      }));
     if (isBinary) this.#actions.replaceChildren();
     this.element = h("li", { "data-key": key }, keyText, this.#value, this.#kind, this.#actions, this.#said, this.#formatted);
+    this.#kind.append(this.#details, this.countdown.element);
     attribute(this.#format, "aria-label", `Format ${name}`);
     hidden(this.#said, true);
   }
@@ -89,7 +99,9 @@ export class Row {
     // A listing may have been on its way when the key was deleted.
     if (this.isDeleted && item.revision !== null && item.revision < this.#deletedAt) return;
     if (this.isDeleted) this.#restore();
-    this.countdown.set(expiryOf(item));
+    // A cluster that is held at version 1 has no revisions.
+    this.#seen = { revision: item.revision ?? undefined, lease: expiryOf(item) };
+    this.countdown.set(this.#seen.lease);
     const shown = JSON.stringify([item.start, item.length, item.bytes]);
     // The end of a long value may have changed alone.
     if (shown === this.#shown && item.revision === this.revision) return;
@@ -99,10 +111,11 @@ export class Row {
     attribute(this.element, "data-kind", preview.kind);
     const details = this.isBinary ? ["binary key", preview.type] : [preview.type];
     if (item.version > 1) details.push(`version ${number(item.version)}`);
-    const hadFocus = document.activeElement === this.#format;
     const hasParts = preview.hasParts && !this.isBinary;
-    this.#kind.replaceChildren(details.join(" · "), this.countdown.element, ...(hasParts ? [" ", this.#format] : []));
-    if (hadFocus) this.#format.focus({ preventScroll: true });
+    text(this.#details, details.join(" · "));
+    // A click on a button that is inserted again gets lost.
+    if (!hasParts) this.#formatPart.remove();
+    else if (this.#formatPart.parentNode === null) this.#kind.append(this.#formatPart);
     this.#item = item;
     this.#showValue(preview, item.length);
     this.#toggle(hasParts && !this.#formatted.hidden);
@@ -129,8 +142,8 @@ export class Row {
     const isShort = lines === shown && shown.length <= (isWhole ? 1.25 : 1) * VALUE_SHOWN;
     // On a narrow screen, the style sheet shortens it further.
     const short = h("span", { class: "folded" }, isShort ? shown : `${beginning(lines, VALUE_SHOWN)}…`);
-    if (isWhole ? isShort : this.isBinary) this.#value.replaceChildren(short);
-    else unfold(this.#value, short, length, async () => h("span", {}, isWhole ? shown : await this.#whole()));
+    const whole = async () => h("span", {}, isWhole ? shown : await this.#whole());
+    this.#fold.show(short, (isWhole ? isShort : this.isBinary) ? null : whole, `Show all ${bytes(length)}`);
   }
 
   /** The whole value, which was not sent with the others. */
@@ -148,6 +161,7 @@ export class Row {
       this.isDeleted = true;
       this.#deletedAt = outcome.revision;
     } else if (outcome.level === "done") {
+      this.#seen = outcome.entry;
       this.#restore();
       return;
     }
@@ -186,28 +200,12 @@ export class Row {
 function showKey(element, name) {
   const draw = (shown) => h("span", {}, ...isolated(shown));
   if (name.length <= 1.25 * KEY_SHOWN) element.replaceChildren(...isolated(name));
-  else unfold(element, draw(`${beginning(name, KEY_SHOWN)}…`), sizeOf(name), () => draw(name));
+  else new Fold(element).show(draw(`${beginning(name, KEY_SHOWN)}…`), () => draw(name), `Show all ${bytes(sizeOf(name))}`);
 }
 
-/** Shows the element `short`, and a button that replaces it with the one that `whole` returns for `size` bytes. */
-function unfold(element, short, size, whole) {
-  let open = false;
-  const more = h("button", { type: "button", class: "plain more", "aria-expanded": "false" });
-  const label = () => text(more, open ? "Show less" : `Show all ${bytes(size)}`);
-  more.addEventListener("click", async () => {
-    open = !open;
-    more.setAttribute("aria-expanded", String(open));
-    label();
-    const all = open ? await whole() : null;
-    // The user may have clicked again, or the value may have changed.
-    if (more.parentNode === element) element.firstChild.replaceWith(open && all !== null ? all : short);
-  });
-  label();
-  element.replaceChildren(short, " ", more);
-}
-
-/** A button that deletes when it is pressed a second time. */
-function remover(name, remove) {
+/** A button that deletes when it is pressed a second time. The first press calls `arm`, which returns the action. */
+function remover(name, arm) {
+  let remove = null;
   let armed = 0;
   let armedAt = 0;
   const button = h("button", { type: "button", class: "plain danger", "data-repeats": true, "aria-label": `Delete ${name}` }, "Delete");
@@ -229,6 +227,7 @@ function remover(name, remove) {
       return;
     }
     armedAt = event.timeStamp;
+    remove = arm();
     button.setAttribute("data-armed", "");
     text(button, "Confirm");
     attribute(button, "aria-label", `Confirm: press again to delete ${name}`);

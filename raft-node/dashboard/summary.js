@@ -1,6 +1,6 @@
 // The top of the page: how the cluster does, and what is in the way.
 
-import { attribute, byId, bytes, h, hidden, number, text } from "./dom.js";
+import { attribute, byId, bytes, fill, h, hidden, number, text } from "./dom.js";
 import { listed } from "./picture/words.js";
 
 /** An election is over before anybody could read why there is one: reasons are shown after this time. */
@@ -12,6 +12,18 @@ const OUT_OF_SIGHT = {
   sentence: "The cluster is unreachable",
   note: "This page shows the last known state, and keeps reconnecting.",
 };
+
+/** The summary if the only members that may answer are those that the page may not ask. */
+const BLOCKED = {
+  level: "lost",
+  sentence: "This page cannot connect to the newer members",
+  note: "It shows the last known state, because the members that it knew when it was loaded do not respond.",
+};
+
+const LOGGED_OUT = { level: "lost", sentence: "Log in to see the cluster", note: "" };
+
+/** Links to the pages of members. */
+const links = (members) => ["Open the page of ", ...members.flatMap(({ id, page }, at) => [at === 0 ? "" : " or ", h("a", { href: page }, id)]), "."];
 
 /** Names an object, with its version and the commands that wait for it. */
 function describe({ name, version, waiting }) {
@@ -30,9 +42,14 @@ function showQuota({ keys, quota }) {
 export class Summary {
   #shownReasons = "";
 
-  /** Shows a model. `old`: nothing was heard for so long that it says nothing of the cluster as it is. */
-  show(known, old) {
-    const model = old && known.term !== null ? { ...known, ...OUT_OF_SIGHT } : known;
+  /** Shows a model. `old`: nothing was heard for so long that it says nothing of the cluster as it is.
+   * `blocked` are the members that the page may not ask. */
+  show(known, old, blocked) {
+    const lost = blocked.length > 0 ? BLOCKED : OUT_OF_SIGHT;
+    const instead = document.body.dataset.login === "true" ? LOGGED_OUT : old && known.term !== null ? lost : null;
+    const model = { ...known, ...instead };
+    hidden(byId("other-pages"), instead !== BLOCKED);
+    fill(byId("other-pages"), blocked, links);
     attribute(byId("health"), "data-level", model.level);
     text(byId("sentence"), model.sentence);
     text(byId("health-note"), model.note);

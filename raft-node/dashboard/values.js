@@ -3,12 +3,37 @@
 
 import { contentOf, readable, toBase64 } from "./bytes.js";
 
-const BYTES = /^\{\s*"\$base64"\s*:\s*"([A-Za-z0-9+/]*={0,2})"\s*\}$/;
+/** An object with one string, whose name may be `$base64`. Both may have escapes. */
+const ONE_STRING = /^\{\s*"[$\\][^"]*"\s*:\s*"[^"]*"\s*\}$/;
+const BASE64 = /^[A-Za-z0-9+/]*={0,2}$/;
+
+const isPadded = (base64) => BASE64.test(base64) && base64.length % 4 === 0;
+
+/**
+ * @param {string} base64 Padded Base64.
+ * @returns {boolean} Whether the bits after its last byte are zero. Nodes take no other text for bytes.
+ */
+const isCanonical = (base64) => btoa(atob(base64.slice(-4))) === base64.slice(-4);
+
+/**
+ * @param {string} json A JSON text, or its start.
+ * @returns {string | null} The Base64, if a node takes the text for bytes, as `bytes_in` in raft-common does.
+ */
+function base64Of(json) {
+  if (!ONE_STRING.test(json)) return null;
+  try {
+    const { $base64: base64 } = JSON.parse(json);
+    return base64 !== undefined && isPadded(base64) && isCanonical(base64) ? base64 : null;
+  } catch {
+    // The start of a value has ended within a string.
+    return null;
+  }
+}
 
 /** Returns the kind of a JSON value, and bytes as base64. */
 export function kindOf(json) {
-  const bytes = json.startsWith("{") && json.length < 16_000_000 ? BYTES.exec(json) : null;
-  if (bytes !== null) return { kind: "bytes", base64: bytes[1] };
+  const base64 = base64Of(json);
+  if (base64 !== null) return { kind: "bytes", base64 };
   switch (json[0]) {
     case '"': return { kind: "string" };
     case "{": return { kind: "object" };
@@ -20,19 +45,18 @@ export function kindOf(json) {
 }
 
 /**
- * A stored JSON object can have the form of encoded bytes, if it is from an older release or its Base64 is invalid.
+ * A stored JSON object can have the form of encoded bytes, if it is from an older release.
  * A trailing space tells the two apart.
  * @param {string} json A stored value that is known to be JSON.
  * @returns {string} The value, for which `kindOf` does not return bytes.
  */
-export const markAsJson = (json) => (BYTES.test(json) ? `${json} ` : json);
+export const markAsJson = (json) => (base64Of(json) === null ? json : `${json} `);
 
 /**
  * @param {string} json The value to write.
- * @param {string | null} old The value that it replaces.
  * @returns {boolean} Whether `POST /api/set` would turn such an object into bytes.
  */
-export const becomesBytes = (json, old) => [json, old].some((value) => value?.endsWith(" ")) && BYTES.test(json.trimEnd());
+export const becomesBytes = (json) => json.endsWith(" ") && base64Of(json.trimEnd()) !== null;
 
 /** The number of bytes that a text has as UTF-8. */
 export const sizeOf = (text) => new TextEncoder().encode(text).length;
@@ -127,8 +151,11 @@ export function typed(kind, text, asBytes = false) {
   if (kind === "base64") {
     const compact = text.replace(/\s+/g, "");
     const padded = compact.replaceAll("-", "+").replaceAll("_", "/");
-    const right = /^[A-Za-z0-9+/]*={0,2}$/.test(padded) && padded.length % 4 === 0;
-    if (!right) return { error: "Invalid Base64: use letters, digits, + and /, padded with = to a multiple of four." };
+    if (!isPadded(padded)) return { error: "Invalid Base64: use letters, digits, + and /, padded with = to a multiple of four." };
+    if (!isCanonical(padded)) {
+      const end = padded.slice(-4);
+      return { error: `Invalid Base64: “${end}” has bits beyond its last byte. Without them, it is “${btoa(atob(end))}”.` };
+    }
     const size = base64Size(padded);
     return { json: `{"$base64":"${padded}"}`, says: `Stored as ${size === 1 ? "1 byte" : `${size} bytes`}` };
   }

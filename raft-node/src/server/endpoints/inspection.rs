@@ -27,6 +27,8 @@ pub(super) struct DataSelection {
     sql: Option<String>,
     /// How many rows to skip.
     offset: u32,
+    /// For a `Database`: returns only the cell in this column of the first row, as `value`. The first is 0.
+    column: Option<u16>,
 }
 
 /// Up to 50 rows of previews. Their text is for people, and may change with each release.
@@ -40,7 +42,7 @@ pub(super) struct DataPage {
     halted: bool,
     /// Whether the object accepts `sql`.
     database: bool,
-    /// A preview of the value at the path. Null for a `Database`.
+    /// A preview of the value at the path. For a `Database`, the cell that `column` selects, or null.
     value: Option<String>,
     columns: Vec<String>,
     /// Null stands for SQL's NULL.
@@ -56,13 +58,13 @@ pub(super) async fn inspect(call: &mut RequestContext<'_>) -> Result<Response, P
     let node = call.node;
     let query = call.query()?;
     let (body, _, _reservation) = call.body().await?;
-    let DataSelection { path, sql, offset } = read(&body).map_err(Problem::bad_request)?;
+    let DataSelection { path, sql, offset, column } = read(&body).map_err(Problem::bad_request)?;
     let node_id = node.handle().config().node_id.to_string();
     if let Some(other) = query.node_id.as_ref().filter(|wanted| **wanted != node_id) {
         return Err(Problem::bad_request(format!("this node is {node_id}: send the request to {other:.64}")));
     }
     let request =
-        |left: Duration| json!([path, sql, offset, left.as_secs_f64() * SQL_TIME_SHARE]).to_string();
+        |left: Duration| json!([path, sql, offset, column, left.as_secs_f64() * SQL_TIME_SHARE]).to_string();
     let object = node.handle().object(query.on.as_deref())?;
     let accepts_halted = query.node_id.is_some() || query.consistency == Consistency::Stale;
     let page = node.inspect_object(object, request, query.read_options(), accepts_halted).await?;

@@ -22,6 +22,8 @@ from raft_py._sql.rules import NODE_TABLE
 # The characters of a cell, and of all cells of a row.
 _CELL_LENGTH = 1000
 _ROW_LENGTH = 20_000
+# The characters of a cell that is read alone.
+_OPENED_CELL_LENGTH = 1_000_000
 _MAX_VALUE_BYTES = 64 << 20
 # Seconds between two checks of a running statement. A sort writes a few MB meanwhile.
 _CHECK_INTERVAL = 0.01
@@ -32,9 +34,17 @@ _LIST_TABLES = (
 
 
 def read_rows(
-    pool: ReaderPool | None, path: Sequence[str], sql: str | None, offset: int, seconds: float
+    pool: ReaderPool | None,
+    path: Sequence[str],
+    sql: str | None,
+    offset: int,
+    column: int | None,
+    seconds: float,
 ) -> Page:
-    """Returns a page of a statement's result, of the table in the path, or of the list of tables."""
+    """Returns a page of a statement's result, of the table in the path, or of the list of tables.
+
+    With `column`, the page has only that cell of its first row.
+    """
     if len(path) + bool(sql) > 1:
         raise BadRequestError("a Database takes either the name of one table, or an SQL statement")
     if path:
@@ -47,6 +57,8 @@ def read_rows(
             columns = [
                 shorten(it[0], _CELL_LENGTH) for it in cursor.execute(sql or _LIST_TABLES).description or ()
             ]
+            if column is not None:
+                return _read_cell(cursor, offset, column)
             length = min(_CELL_LENGTH, _ROW_LENGTH // max(1, len(columns)))
             rows = [[_cell(it, length) for it in row] for row in islice(cursor, offset, offset + PAGE_ROWS)]
             following = offset + PAGE_ROWS if cursor.fetchone() else None
@@ -57,6 +69,13 @@ def read_rows(
     finally:
         pool.release(reader)
     return Page(columns, rows, [None if sql else row[0] for row in rows], following, database=True)
+
+
+def _read_cell(cursor: sqlite3.Cursor, offset: int, column: int) -> Page:
+    row = next(islice(cursor, offset, None), ())
+    if column >= len(row):
+        raise BadRequestError(f"the result has no column {column} at offset {offset}: read the page again")
+    return Page([], [], [], None, _cell(row[column], _OPENED_CELL_LENGTH), database=True)
 
 
 @contextlib.contextmanager
