@@ -125,7 +125,35 @@ c_api_misuse.ROWS.update(
         "raft_last_error_reason": Expectation(),
     }
 )
+
+def _of_job(optional: tuple[str, ...] = ()) -> Expectation:
+    """A call with the name of a queue, the ID of a job, or its values."""
+    return Expectation(
+        optional=frozenset(optional),
+        empty={"queue_name": BAD, "job_id": BAD, "json": BAD, "result": BAD, "error": OK},
+        too_long={"queue_name": BAD, "job_id": BAD, "json": LARGE, "result": LARGE, "error": LARGE},
+        not_utf8=dict.fromkeys(("queue_name", "job_id", "json", "result", "error"), UTF8),
+    )
+
+
+c_api_misuse.ROWS.update(
+    {
+        "raft_client_job_put": _of_job(optional=("options", "id")),
+        "raft_client_job_claim": _of_job(optional=("options",)),
+        "raft_client_job_counts": _of_job(optional=("waiting", "running", "delayed", "failed")),
+        # These get a job that is done.
+        **{f"raft_client_job_{call}": _of_job() for call in ("info", "result")},
+        **{f"raft_client_job_{call}": _of_job(optional=("found",)) for call in ("cancel", "retry", "discard")},
+        # These get a job that was just claimed.
+        **{f"raft_job_{call}": Expectation() for call in ("id", "value", "attempt", "token", "is_held")},
+        **{f"raft_job_{call}": Expectation() for call in ("postpone", "free", "info_free")},
+        "raft_job_report": _of_job(),
+        "raft_job_ack": _of_job(optional=("txn", "result")),
+        "raft_job_release": _of_job(optional=("error",)),
+    }
+)
 c_api_misuse.GOOD_TEXTS.update({"on": b"nothing", "request": b"POST /api/txn"})
+c_api_misuse.GOOD_TEXTS.update({"queue_name": b"jobs", "result": b"1", "error": b"no paper"})
 
 
 class StateMachineCallbacks(ctypes.Structure):
@@ -179,6 +207,29 @@ class StateMachineMisuseDriver(MisuseDriver):
         self._range = KeyRange(ctypes.sizeof(KeyRange), b"there")
         self.handles["raft_range"] = ctypes.addressof(self._range)
         self.handles["raft_result"] = self._result()
+        self._put_options = (ctypes.c_uint64 * 4)(32)
+        self.handles["raft_put_options"] = ctypes.addressof(self._put_options)
+        self._claim_options = (ctypes.c_uint64 * 3)(24)
+        self.handles["raft_claim_options"] = ctypes.addressof(self._claim_options)
+        self._inherited_job = self._job()
+        self._pid = os.getpid()
+        self._done_id = self._done_job()
+
+    def _filled_queue(self, queue: bytes | None = None) -> bytes:
+        queue = queue or os.urandom(8).hex().encode()
+        self.raft.ok("raft_client_job_put", self._own["raft_client *"], queue, b"1", None, 30_000, None)
+        return queue
+
+    def _job(self, queue: bytes | None = None) -> int:
+        client = self._own["raft_client *"]
+        return self.raft.made("raft_client_job_claim", client, self._filled_queue(queue), None, 30_000)
+
+    def _done_job(self) -> bytes:
+        job = self._job(b"jobs")
+        job_id = ctypes.string_at(self.raft.raft_job_id(job))
+        self.raft.ok("raft_job_ack", job, None, b"1", 0, 0)
+        self.raft.raft_job_free(job)
+        return job_id
 
     def _result(self) -> int:
         return self.raft.made(
@@ -199,6 +250,10 @@ class StateMachineMisuseDriver(MisuseDriver):
             return self._lease()
         if function.name == "raft_result_free":
             return self._result()
+        if function.name == "raft_job_free":
+            return self._job()
+        if function.name == "raft_job_info_free":
+            return self.raft.made("raft_client_job_info", self._own["raft_client *"], b"jobs", self._done_id, 0)
         if function.name == "raft_info_free":
             return self.raft.made("raft_client_info", self._own["raft_client *"], 30_000)
         return super().fresh(function)
@@ -208,6 +263,8 @@ class StateMachineMisuseDriver(MisuseDriver):
             return ctypes.cast(self._done, ctypes.c_void_p).value
         if function.name in REQUESTS and parameter.type in self._own:
             return self._own[parameter.type]
+        if function.name.startswith(("raft_job_", "raft_client_job_")) and not function.name.endswith("_free"):
+            return self._good_for_job(function, parameter)
         if function.name in LOCKS and parameter.name == "ttl_ms":
             return 0
         if function.name == "raft_client_lease" and parameter.name == "ttl_ms":
@@ -220,6 +277,16 @@ class StateMachineMisuseDriver(MisuseDriver):
         if function.name == "raft_queue_campaign" and parameter.name == "name":
             return os.urandom(8).hex().encode()
         return super().good(function, parameter)
+
+    def _good_for_job(self, function: c_header.Function, parameter: c_header.Parameter) -> Any:
+        if parameter.type.endswith("raft_job *"):
+            return self._job() if os.getpid() == self._pid else self._inherited_job
+        if function.name == "raft_client_job_claim" and parameter.name == "queue_name":
+            return self._filled_queue() if os.getpid() == self._pid else b"jobs"
+        own = {"client": self._own["raft_client *"], "job_id": self._done_id}
+        if parameter.name == "txn":
+            return self.raft.made("raft_txn_new")
+        return own.get(parameter.name) or super().good(function, parameter)
 
 
 def run_misuse(mode: str, timeout: float = 2 * TIMEOUT) -> str:
@@ -251,7 +318,7 @@ def test_no_comment_has_a_paragraph_about_pointers() -> None:
 
 def test_one_bad_argument_at_a_time() -> None:
     said = run_misuse("one-by-one")
-    assert re.search(r"^1[3-9]\d\d cases, 1[4-9]\d functions$", said, re.MULTILINE), said[-200:]
+    assert re.search(r"^1[5-9]\d\d cases, 1[6-9]\d functions$", said, re.MULTILINE), said[-200:]
 
 
 @pytest.mark.long

@@ -242,6 +242,94 @@ static void failures(raft_node *node, raft_client *local, raft_client *client)
     CHECK(raft_status_is_retryable(RAFT_NO_LEADER) && !raft_status_is_retryable(RAFT_SHUTTING_DOWN));
 }
 
+static void failed_jobs(raft_client *producer, raft_client *worker)
+{
+    raft_claim_options once = {.size = sizeof once, .ttl_ms = 600000, .max_attempts = 1};
+    char *id;
+    raft_job *job;
+    raft_job_info *info;
+    raft_value *result;
+    bool found;
+    uint64_t failed;
+    CHECK(raft_client_job_put(producer, "jobs", "1", NULL, 0, &id) == RAFT_OK);
+    CHECK(raft_client_job_claim(worker, "jobs", &once, 0, &job) == RAFT_OK);
+    CHECK(raft_job_release(job, "no paper", 0, 0) == RAFT_OK && !raft_job_is_held(job));
+    raft_job_free(job);
+    CHECK(raft_client_job_result(producer, "jobs", id, 0, &result) == RAFT_CONDITION_FAILED && !result);
+    CHECK(!strcmp(raft_last_error_reason(), "job_failed") && strstr(raft_last_error_message(), "no paper"));
+    CHECK(raft_client_job_info(producer, "jobs", id, 0, &info) == RAFT_OK);
+    CHECK(info->state == RAFT_JOB_FAILED && !strcmp(info->error, "no paper") && !info->result);
+    raft_job_info_free(info);
+    CHECK(raft_client_job_retry(producer, "jobs", id, 0, &found) == RAFT_OK && found);
+    CHECK(raft_client_job_claim(worker, "jobs", &once, 0, &job) == RAFT_OK);
+    raft_job_free(job); /* This attempt fails too. */
+    CHECK(raft_client_job_result(producer, "jobs", id, 0, &result) == RAFT_CONDITION_FAILED);
+    CHECK(raft_client_job_counts(producer, "jobs", 0, NULL, NULL, NULL, &failed) == RAFT_OK && failed == 1);
+    CHECK(raft_client_job_discard(producer, "jobs", id, 0, &found) == RAFT_OK && found);
+    CHECK(raft_client_job_result(producer, "jobs", id, 0, &result) == RAFT_NOT_FOUND);
+    CHECK(!strcmp(raft_last_error_reason(), "job_not_found"));
+    raft_string_free(id);
+}
+
+static void jobs(raft_client *producer, raft_client *worker)
+{
+    raft_put_options unique = {.size = sizeof unique, .unique = "key"};
+    raft_claim_options slow = {.size = sizeof slow, .ttl_ms = 600000, .max_attempts = RAFT_UNLIMITED_ATTEMPTS};
+    char *id;
+    raft_job *job;
+    raft_job_info *info;
+    raft_txn *txn;
+    raft_value *result;
+    CHECK(raft_client_job_put(producer, "jobs", "\"text\"", &unique, 0, &id) == RAFT_OK);
+    CHECK(raft_client_job_result(producer, "jobs", id, 1, &result) == RAFT_TIMEOUT && !result);
+    CHECK(raft_client_job_claim(worker, "jobs", &slow, 0, &job) == RAFT_OK);
+    CHECK(raft_job_postpone(job, 0, 0) == RAFT_OK);
+    raft_job_free(job);
+    CHECK(raft_client_job_claim(worker, "jobs", &slow, 0, &job) == RAFT_OK);
+    CHECK(!strcmp(raft_job_id(job), id) && raft_job_attempt(job) == 1 && raft_job_token(job) > 0);
+    CHECK(!strcmp(raft_value_data(raft_job_value(job)), "text") && raft_job_is_held(job));
+    CHECK(raft_job_report(job, "[1]", 0) == RAFT_OK);
+    CHECK(raft_client_job_info(producer, "jobs", id, 0, &info) == RAFT_OK);
+    CHECK(info->state == RAFT_JOB_RUNNING && !strcmp(raft_value_json(info->progress), "[1]") && !info->error);
+    raft_job_info_free(info);
+
+    /* A condition must not be ignored. */
+    CHECK(raft_txn_new(&txn) == RAFT_OK && raft_txn_if(txn, "k", RAFT_KEY_VERSION, RAFT_IS_EQUAL, 9) == RAFT_OK);
+    CHECK(raft_job_ack(job, txn, NULL, 0, 0) == RAFT_BAD_REQUEST && raft_job_is_held(job));
+    raft_txn_free(txn);
+    CHECK(raft_txn_new(&txn) == RAFT_OK && raft_txn_increment(txn, "acknowledged", 1) == RAFT_OK);
+    CHECK(raft_job_ack(job, txn, "null", 0, 0) == RAFT_OK);
+    CHECK(raft_job_ack(job, txn, "null", 0, 0) == RAFT_BAD_REQUEST);
+    raft_txn_free(txn);
+    raft_job_free(job);
+    CHECK(raft_client_job_result(producer, "jobs", id, 0, &result) == RAFT_OK);
+    CHECK(!strcmp(raft_value_json(result), "null"));
+    raft_value_free(result);
+    raft_string_free(id);
+
+    CHECK(raft_client_job_put(producer, "jobs", "1", NULL, 0, NULL) == RAFT_OK);
+    CHECK(raft_client_job_claim(worker, "jobs", &slow, 0, &job) == RAFT_OK);
+    CHECK(raft_client_job_cancel(producer, "jobs", raft_job_id(job), true, 0, NULL) == RAFT_OK);
+    CHECK(raft_job_ack(job, NULL, "1", 0, 0) == RAFT_LEASE_NOT_FOUND);
+    raft_job_free(job);
+    failed_jobs(producer, worker);
+    CHECK(raft_client_job_claim(worker, "jobs", NULL, 5000, &job) == RAFT_NOT_FOUND && !job);
+    unique.size = 3;
+    CHECK(raft_client_job_put(producer, "jobs", "1", &unique, 0, &id) == RAFT_BAD_REQUEST && !id);
+}
+
+static void job_of_a_freed_client(unsigned short port)
+{
+    raft_claim_options slow = {.size = sizeof slow, .ttl_ms = 600000};
+    raft_client *client = make_client(port);
+    raft_job *job;
+    CHECK(raft_client_job_put(client, "orphans", "1", NULL, 0, NULL) == RAFT_OK);
+    CHECK(raft_client_job_claim(client, "orphans", &slow, 0, &job) == RAFT_OK);
+    raft_client_free(client);
+    CHECK(raft_job_ack(job, NULL, NULL, 0, 0) == RAFT_OK);
+    raft_job_free(job);
+}
+
 /* Counts the lines; its user data is where. The node's thread logs too, so only whether there were any is read. */
 static void count_line(raft_log_level level, const char *target, const char *message, void *count)
 {
@@ -272,6 +360,9 @@ int main(int argc, char **argv)
     conditions(local, client);
     watches(local, client);
     locks(local, client);
+    jobs(local, client);
+    jobs(client, local);
+    job_of_a_freed_client(port);
     failures(node, local, client);
     CHECK(raft_node_stop(node, 0) == RAFT_OK);
     CHECK(raft_set_log_callback(NULL, NULL, 0) == RAFT_OK);

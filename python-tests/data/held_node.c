@@ -313,6 +313,15 @@ static raft_status call_lock(call *c) {
     return status;
 }
 
+static raft_status call_job(call *c) {
+    raft_job *job = NULL;
+    raft_status status = note(c, raft_client_job_put(client, c->first, "1", NULL, 0, NULL));
+    if (status == RAFT_OK) status = note(c, raft_client_job_claim(client, c->first, NULL, c->timeout_ms, &job));
+    if (status == RAFT_OK) status = note(c, raft_job_ack(job, NULL, "2", 0, c->timeout_ms));
+    raft_job_free(job);
+    return status;
+}
+
 static raft_status call_info(call *c) {
     raft_info *info;
     raft_status status = note(c, raft_client_info(client, 0, &info));
@@ -340,6 +349,7 @@ static const struct {
     {"watch", call_watch},
     {"lease", call_lease},
     {"lock", call_lock},
+    {"job", call_job},
     {"info", call_info},
     {"transfer", call_transfer},
     {"stop", call_stop},

@@ -566,7 +566,7 @@ def _in_the_child(abuse: MisuseDriver) -> None:
     for client, function in product([abuse.local, abuse.client], raft.functions.values()):
         abuse.handles["raft_client"] = client
         kinds = [p.type for p in function.parameters[:1]]
-        is_bound = kinds in (["raft_node *"], ["raft_client *"], ["raft_queue *"])
+        is_bound = kinds in (["raft_node *"], ["raft_client *"], ["raft_queue *"], ["raft_job *"])
         if function.result == "raft_status" and is_bound:
             _print_case(f"{function.name}: in a child")
             assert abuse.call(function, abuse.arguments(function)) == FORKED, function.name

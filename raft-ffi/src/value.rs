@@ -4,6 +4,7 @@ use std::ffi::{CString, c_char};
 use std::sync::OnceLock;
 
 use raft_node::blocking::{Item, Value};
+use raft_node::store::Revision;
 use raft_node::value::{BytesAs, to_json};
 
 use crate::arguments::read_or;
@@ -53,6 +54,10 @@ impl From<Item> for raft_value {
 }
 
 impl raft_value {
+    pub(crate) fn without_revision(value: Value) -> raft_value {
+        Item { value, revision: Revision::ZERO }.into()
+    }
+
     fn size(&self) -> usize {
         self.data.len() - 1
     }
@@ -119,7 +124,7 @@ pub unsafe extern "C" fn raft_value_json(value: *const raft_value) -> *const c_c
 }
 
 /// The revision at which the value was set. This is its index in the cluster's log, so later writes have
-/// higher revisions. 0 for NULL, and for the result of a custom state machine.
+/// higher revisions. 0 for NULL, for the values of jobs, and for the result of a custom state machine.
 ///
 /// Threads: any, at any time.
 ///

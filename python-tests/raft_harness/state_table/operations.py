@@ -177,6 +177,7 @@ C = {
     "lock": Operation(
         WRITES | READS, lambda node, tag: node.call("lock", tag, timeout=REQUEST_TIMEOUT), requests=2
     ),
+    "job": Operation(WRITES, lambda node, tag: node.call("job", tag, timeout=REQUEST_TIMEOUT), requests=3),
     "info": Operation(STATUS, lambda node, _: node.call("info")),
 }
 

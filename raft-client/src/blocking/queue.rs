@@ -223,6 +223,25 @@ impl Job {
     }
 }
 
+/// For C, whose calls each have a timeout.
+#[doc(hidden)]
+impl Job {
+    /// Waits for a write of the async job, at most for `limit`.
+    pub fn write_within<T>(
+        &self,
+        limit: Option<Duration>,
+        write: impl AsyncFnOnce(&queue::Job) -> Result<T, Failure>,
+    ) -> Result<T, Failure> {
+        self.waiter.wait(Call::default(), async {
+            let Some(limit) = limit else { return write(&self.job).await };
+            timeout(limit, write(&self.job)).await.unwrap_or_else(|_| {
+                let message = format!("no response for {} within {limit:?}: it may still change", self.job);
+                Err(Failure::new(FailureCode::OutcomeUnknown, message))
+            })
+        })
+    }
+}
+
 impl Drop for Job {
     fn drop(&mut self) {
         if !self.job.has_ended() {

@@ -245,6 +245,13 @@ impl Txn {
         blocks
     }
 
+    /// Returns its operations, or `None` if it has a condition or an else branch. For C's acknowledgements.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn into_operations(self) -> Option<Vec<Op>> {
+        (self.conditions.is_empty() && self.otherwise.is_empty()).then_some(self.then)
+    }
+
     /// Validates it. Fences count as plain conditions.
     pub(crate) fn into_transaction(mut self) -> Result<Transaction, Failure> {
         let nested = self.number_nested(1);
