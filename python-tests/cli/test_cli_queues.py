@@ -71,7 +71,7 @@ def test_the_keys_of_a_nested_queue_are_not_failed_jobs(client_cli: Cli, client:
     fail_job(client, "mail/failed", "inner").put("waiting")
     assert counts(client_cli) == {"mail": (0, 0, 0, 1), "mail/failed": (1, 0, 0, 1)}
     assert [job["preview"] for job in client_cli.json("queue", "jobs", "mail")["jobs"]] == ['"outer"']
-    assert "no failed job last" in client_cli.run("queue", "discard", "mail", "last").err
+    assert "not the ID of a failed job" in client_cli.run("queue", "discard", "mail", "last").err
     assert client_cli.json("queue", "discard", "mail", "--all")["count"] == 1
     assert counts(client_cli) == {"mail": (0, 0, 0, 0), "mail/failed": (1, 0, 0, 1)}
 

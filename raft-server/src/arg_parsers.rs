@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use raft_node::core::kv::MAX_TTL;
+
 use crate::failure::one_line;
 
 /// Parses a port from 1 to 65535.
@@ -18,8 +20,21 @@ pub(crate) fn timeout_ms(text: &str) -> Result<u64, String> {
 }
 
 /// Parses a duration. A number without a unit is in seconds, as a TTL is for etcdctl.
-pub(crate) fn seconds(text: &str) -> Result<Duration, humantime::DurationError> {
-    text.parse().map(Duration::from_secs).or_else(|_| humantime::parse_duration(text))
+pub(crate) fn seconds(text: &str) -> Result<Duration, String> {
+    if text.starts_with('-') {
+        return Err("a duration cannot be negative".to_owned());
+    }
+    text.parse()
+        .map(Duration::from_secs)
+        .or_else(|_| humantime::parse_duration(text))
+        .map_err(|it| it.to_string())
+}
+
+/// Parses a TTL as [`seconds`] does, for a command that would otherwise learn too late that it is invalid.
+pub(crate) fn ttl(text: &str) -> Result<Duration, String> {
+    let ttl = seconds(text)?;
+    let is_valid = (Duration::from_millis(1)..=MAX_TTL).contains(&ttl);
+    if is_valid { Ok(ttl) } else { Err("it must be from 1ms to 10 years".to_owned()) }
 }
 
 /// Shortens an error of clap to its cause, without the usage and general tips. For a command that takes

@@ -354,7 +354,7 @@ mod tests {
         let Some(Command::Client(client)) = cli.command else { panic!("not a client") };
         assert_eq!(client.target.endpoints.as_deref(), Some("h:1"));
         let Some(ClientCommand::Set { value, change, .. }) = client.command else { panic!("not set") };
-        assert_eq!((value.to_str(), change.json), (Some("-5"), true));
+        assert_eq!((value.to_str(), change.input.json), (Some("-5"), true));
         assert!(parse("client --endpoints h:1 get k").is_ok());
         assert!(parse("client set k -").is_ok());
         assert!(parse("client set -- -k -v").is_ok());

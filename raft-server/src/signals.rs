@@ -94,6 +94,11 @@ impl Signals {
         }
     }
 
+    /// Whether [`Signals::next`] has returned a request.
+    pub(crate) fn has_received(&self) -> bool {
+        self.last.is_some()
+    }
+
     /// Whether the last request was a Ctrl-C that the terminal has sent to this process's children too.
     pub(crate) fn was_ctrl_c(&self) -> bool {
         self.was_ctrl_c

@@ -24,7 +24,7 @@ pub(super) async fn run(
         let timeout = store.timeout().saturating_sub(began.elapsed()).max(Duration::from_millis(1));
         store.with_timeout(timeout).with_consistency(Consistency::Linearizable)
     };
-    let explicit = change.value_type();
+    let explicit = change.input.value_type();
     let current = match explicit.is_some() || change.if_absent {
         true => None,
         false => remaining().get(key).await?.map(|item| item.value),
@@ -76,19 +76,13 @@ async fn lease_of(store: &Store, key: &str) -> Result<Option<LeaseId>, Failure> 
 }
 
 impl SetOptions {
-    fn value_type(&self) -> Option<ValueType> {
-        let flags =
-            [(self.string, ValueType::String), (self.json, ValueType::Json), (self.bytes, ValueType::Bytes)];
-        flags.into_iter().find_map(|(is_given, value_type)| is_given.then_some(value_type))
-    }
-
     /// Returns the conditions and the lease of the write, or `None` if it has neither.
     async fn parse(
         self,
         store: &Store,
         current: Option<&Value>,
     ) -> Result<Option<store::SetOptions>, Failure> {
-        let explicit = self.value_type();
+        let explicit = self.input.value_type();
         let mut options = self.if_absent.then(|| store::SetOptions::default().if_absent());
         if let Some(revision) = self.if_revision {
             options = Some(options.unwrap_or_default().if_revision(Revision(revision)));

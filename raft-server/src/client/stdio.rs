@@ -81,6 +81,12 @@ pub(super) fn warn(message: impl Display) {
     print_notice(format!("warning: {}", one_line(&message.to_string())));
 }
 
+/// Returns the warning about a key in a queue's `items/` that is no job.
+pub(super) fn undelivered_key(key: &str) -> String {
+    let key = escape::word(key);
+    format!("the key {key} is not delivered, because its name is no job ID: put its value, and delete it")
+}
+
 /// Writes a result to stdout.
 pub(super) fn print(result: &[u8]) -> Result<(), Failure> {
     Ok(write_stdout(result)?)

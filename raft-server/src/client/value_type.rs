@@ -5,6 +5,7 @@ use std::borrow::Cow;
 use std::ffi::OsString;
 use std::fmt;
 
+use clap::Args;
 pub(super) use raft_common::api::value::resembles_bytes;
 use raft_common::system::text;
 use raft_node::store::Value;
@@ -41,6 +42,35 @@ impl fmt::Display for ValueType {
             ValueType::Json => "JSON",
             ValueType::Bytes => "bytes",
         })
+    }
+}
+
+/// How to read a VALUE.
+#[derive(Args, Clone, Debug, Default)]
+pub(crate) struct InputArgs {
+    /// Whether `-` is the value itself, instead of stdin.
+    #[arg(skip)]
+    pub(super) is_literal: bool,
+    /// Store VALUE as a string
+    #[arg(long, conflicts_with_all = ["json", "bytes"])]
+    string: bool,
+    /// Store VALUE as JSON: 1.5, true, {"a":1}
+    #[arg(long)]
+    pub(crate) json: bool,
+    /// Store VALUE as bytes, which etcd clients read unchanged
+    #[arg(long, conflicts_with = "json")]
+    bytes: bool,
+}
+
+impl InputArgs {
+    pub(super) fn value_type(&self) -> Option<ValueType> {
+        let flags =
+            [(self.string, ValueType::String), (self.json, ValueType::Json), (self.bytes, ValueType::Bytes)];
+        flags.into_iter().find_map(|(is_given, value_type)| is_given.then_some(value_type))
+    }
+
+    pub(super) fn read(&self, argument: OsString) -> Result<Input, Failure> {
+        if self.is_literal { Ok(Input::literal(argument)) } else { Input::read(argument) }
     }
 }
 

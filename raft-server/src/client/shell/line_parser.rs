@@ -110,15 +110,17 @@ fn check(mut line: ShellLine, words: &[String]) -> Result<Box<ShellLine>, Failur
     if let LineCommand::Client(command) = &mut line.command {
         command.mark_literal_value(words);
     }
-    if let LineCommand::Client(ClientCommand::Set { value, change, .. }) = &line.command {
+    if let LineCommand::Client(command) = &mut line.command
+        && let Some((value, input)) = command.value_argument()
+    {
         let value = &value.to_string_lossy();
-        if value == "-" && !change.is_literal {
+        if value == "-" && !input.is_literal {
             return Err(Failure::usage(
                 "- stands for stdin, from which the shell reads its commands; give the value itself, or use \
                  raft-server client set KEY -",
             ));
         }
-        if change.json
+        if input.json
             && let Err(error) = raft_node::value::from_json(value)
         {
             return Err(Failure::usage(format!(
@@ -154,7 +156,9 @@ mod tests {
 
     fn set(text: &str) -> (String, String, bool) {
         match client(text) {
-            ClientCommand::Set { key, value, change } => (key, value.into_string().unwrap(), change.json),
+            ClientCommand::Set { key, value, change } => {
+                (key, value.into_string().unwrap(), change.input.json)
+            }
             other => panic!("{text}: {other:?}"),
         }
     }
