@@ -14,13 +14,13 @@ import textwrap
 from collections.abc import Iterator
 from typing import Any
 
-from raft_py import RaftClient
+from raft_py import RaftClient, RaftError
 
 MODULES = ["raft_py", "raft_py.batteries", "raft_py.database", "raft_py.deterministic", "raft_py.testing"]
 LISTED_FIRST = ["RaftClient", "AsyncRaftClient", "AsyncStore", "RaftNode"]
 INTRODUCTION = """\
-The public classes, methods and functions of `raft_py`. For an introduction, see the
-[Python guide](../libraries/python.md)."""
+The public classes, methods and functions of `raft_py`. For examples, see the
+[Python guide](../libraries/python.md), or call `help` on a class."""
 PRIVATE_NAME = re.compile(r"\b_\w")
 PROTOCOLS = {
     "__enter__": "with",
@@ -36,12 +36,12 @@ PROTOCOLS = {
 
 
 def docstring(text: str | None) -> Iterator[str]:
-    """Converts a Google-style docstring with doctests."""
+    """Converts a Google-style docstring. It omits doctests, because the guides have the same examples."""
     for paragraph in inspect.cleandoc(text or "").split("\n\n"):
         title, _, body = paragraph.partition("\n")
         if paragraph.startswith(">>>"):
-            yield f"```pycon\n{paragraph}\n```"
-        elif re.fullmatch(r"[A-Z]\w+:", title):
+            continue
+        if re.fullmatch(r"[A-Z]\w+:", title):
             yield f"**{title}**"
             yield re.sub(r"^([\w*][\w*, .]*): ", r"- `\1`: ", textwrap.dedent(body), flags=re.MULTILINE)
         else:
@@ -102,7 +102,8 @@ def attributes(module: str, name: str) -> Iterator[tuple[str, str, str]]:
 
 def class_blocks(cls: type, exported: list[Any]) -> Iterator[str]:
     bases = [base for base in cls.__bases__ if base in exported or issubclass(base, (Exception, dict, tuple))]
-    if bases:
+    # The introduction says that every error is a RaftError.
+    if bases and bases != [RaftError]:
         yield "Subclass of " + ", ".join(f"`{base.__name__}`" for base in bases) + "."
     yield from docstring(cls.__doc__)
     if cls.__name__ == "AsyncStore":
