@@ -112,6 +112,12 @@ impl Store {
         async move { drop(store.revoke_all(revocations, limit).await) }
     }
 
+    /// As [`Store::close_leases`], but lets the leases expire, as after a crash. For tests.
+    #[doc(hidden)]
+    pub fn abandon_leases(&self) {
+        self.backend.lease_registry().drain().abandon();
+    }
+
     /// Renews a lease together with the others that are due.
     async fn renew_in_batch(&self, lease: LeaseId) -> Result<(), Failure> {
         let send = |leases: Vec<LeaseId>, timeout| async move {

@@ -212,6 +212,11 @@ impl Revocations {
         self.0.is_empty()
     }
 
+    /// Lets the leases expire instead. Nothing revokes them later either.
+    pub fn abandon(self) {
+        self.0.iter().for_each(|lease| lease.set_revoked());
+    }
+
     /// Calls `revoke` for each lease, and retries during an outage, for `limit` at most. Each request gets
     /// the remaining time as its timeout, because a stopping node waits for its requests.
     pub async fn run<F>(self, limit: Duration, revoke: impl Fn(LeaseId, Duration) -> F) -> Result<(), Failure>
