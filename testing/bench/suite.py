@@ -42,6 +42,7 @@ import suite_queue
 import suite_resources
 import suite_table
 import suite_throughput
+import suite_timers
 import suite_web
 from raft_harness import Process
 from raft_harness.releases import package_of_0_5
@@ -54,6 +55,7 @@ MODULES = (
     suite_libraries,
     suite_calls,
     suite_python,
+    suite_timers,
     suite_queue,
     suite_failover,
     suite_network,

@@ -9,6 +9,7 @@ from suite_table import lines, markdown
 SECTIONS = {
     "python": ("pysyncobj", "waitaof"),
     "large-objects": ("python-large", "python-snapshot", "python-pages"),
+    "timers": ("python-timers",),
     "web": ("queue", "celery", "cache-redis", "cache-hosts", "takeover", "ttl-syncs"),
     "task-sharing": ("celery-hosts", "celery-waits"),
     "greenlets": ("celery-gevent",),
