@@ -100,15 +100,15 @@ def test_tasks_see_a_change_and_lose_none_to_a_cancellation(followed):
 
     async def main():
         loop = changes(it, timeout=0.2)
-        while await anext(loop):
+        while await loop.__anext__():
             pass
         tasks = [asyncio.create_task(wait_for_one()) for _ in range(20)]
-        cancelled = asyncio.ensure_future(anext(loop))
+        cancelled = asyncio.ensure_future(loop.__anext__())
         await asyncio.sleep(0.05)
         cancelled.cancel()
         await call_async(it.add, 1)
         await asyncio.wait_for(asyncio.gather(*tasks), 8)
-        assert await anext(loop)
+        assert await loop.__anext__()
 
     asyncio.run(main())
 

@@ -4,7 +4,7 @@ import random
 import sys
 import threading
 import time
-from datetime import UTC, datetime, timedelta
+from datetime import datetime, timedelta, timezone
 
 import pytest
 from raft_harness import TIMEOUT, eventually
@@ -17,7 +17,7 @@ from raft_py._objects.timer import NOT_DUE
 from raft_py.database import Database
 from raft_py.testing import RaftCluster, SimulationError, simulate
 
-PAST = datetime(2020, 1, 1, tzinfo=UTC)
+PAST = datetime(2020, 1, 1, tzinfo=timezone.utc)
 HOUR = 3600
 RING_IF_DUE = {"call": "ring", "due": True}
 

@@ -1,5 +1,7 @@
 """The seats of a concert hall. docs/guides/services.md explains this service."""
 
+from __future__ import annotations
+
 from collections import deque
 from datetime import datetime, timedelta
 

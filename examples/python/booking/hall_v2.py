@@ -1,5 +1,7 @@
 """The next release of the hall, which accepts coupons."""
 
+from __future__ import annotations
+
 from hall import Hall
 from raft_py import replicated
 

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from contextlib import closing, suppress
 from dataclasses import dataclass, replace
 
-from raft_py import Batch, call_async, latest
+from raft_py import Batch, call_async, changes, latest
 from raft_py.recipes import Lock, Queue
 
 from raft_harness.state_table.nodes import REQUEST_TIMEOUT, Failure
@@ -64,10 +64,18 @@ def python_batch(node, tag):
     batch.execute()
 
 
+def python_changes(node, tag):
+    loop = changes(node.notes, timeout=REQUEST_TIMEOUT)
+    assert next(loop)
+    node.notes.add(tag)
+    if not next(loop):
+        raise Failure("timeout", maybe_happened=True)
+
+
 def python_watch(node, tag):
-    with node.raft.watch(key=tag) as changes:
+    with node.raft.watch(key=tag) as watch:
         node.raft.set(tag, 1)
-        if not changes.next(REQUEST_TIMEOUT):
+        if not watch.next(REQUEST_TIMEOUT):
             raise Failure("timeout", maybe_happened=False)
 
 
@@ -113,6 +121,7 @@ PYTHON = {
     "call": python_write(lambda node, tag: node.notes.add(tag), "notes"),
     "call_async": python_write(lambda node, tag: asyncio.run(call_async(node.notes.add, tag)), "notes"),
     "batch": python_write(python_batch, "notes"),
+    "changes": python_write(python_changes, "notes"),
     "database_call": python_write(lambda node, tag: node.rows.add(tag), "rows"),
     "latest": Operation(NOTES | READS, lambda node, _: latest(node.notes).tags(), reads="notes"),
     "database_latest": Operation(ROWS | READS, lambda node, _: latest(node.rows).tags(), reads="rows"),
