@@ -9,7 +9,14 @@ from typing import TYPE_CHECKING
 
 from raft_py import _native, _threads
 from raft_py._coroutines import Mode, run_blocking
-from raft_py._errors import OUTAGE_ERRORS, FailedError, NotRunningError, RaftError, SystemResourceError
+from raft_py._errors import (
+    OUTAGE_ERRORS,
+    CallInterruptedError,
+    FailedError,
+    NotRunningError,
+    RaftError,
+    SystemResourceError,
+)
 from raft_py._objects.change_signal import ChangeSignal
 
 if TYPE_CHECKING:
@@ -60,16 +67,17 @@ class ChangePoller(ChangeSignal):
         """Returns the object's revision, or None after a failure: a backup may be restored meanwhile."""
         binding, client = proxy.route()
         try:
-            request = client.call(Mode.BLOCKING, "wait_for_object", binding.on, after, _WAIT_SECONDS, None)
-            revision: int = run_blocking(request)
+            # Closing a client does not end its blocking calls, so this one checks that itself.
+            arguments = binding.on, after, _WAIT_SECONDS, None, lambda: client.is_open
+            revision: int = run_blocking(client.call(Mode.BLOCKING, "wait_for_object", *arguments))
         except RaftError as error:
             if error.reason == "level_too_low":
                 self.notify()
                 _threads.sleep(_FALLBACK_SECONDS)
-            elif not isinstance(error, (FailedError, NotRunningError, *OUTAGE_ERRORS)):
+            elif isinstance(error, (CallInterruptedError, FailedError, NotRunningError, *OUTAGE_ERRORS)):
+                _threads.sleep(_RETRY_SECONDS if client.is_open else 0)
+            else:
                 raise
-            elif client.is_open:
-                _threads.sleep(_RETRY_SECONDS)
             return None
         if revision != after:
             self.notify()
