@@ -16,6 +16,7 @@ from pathlib import Path
 import pytest
 from raft_harness import TIMEOUT, Http, Process, eventually
 from raft_harness.doc_runner import blocks
+from raft_harness.http import Unreachable
 from raft_harness.ports import free_ports
 from raft_harness.process import REPOSITORY
 from raft_harness.skip_report import require_packages
@@ -28,7 +29,7 @@ SECOND_RELEASE = {
     "def buy(seat: int, user: str)": "def buy(seat: int, user: str, coupon: str | None = None)",
     "hall.buy, seat, user)": "hall.buy, seat, user, coupon)",
 }
-REQUEST_ERRORS = (OSError, HTTPException, AssertionError)
+REQUEST_ERRORS = (OSError, HTTPException, AssertionError, Unreachable)
 
 
 def test_the_guide_quotes_the_example():

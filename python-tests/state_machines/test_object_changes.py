@@ -179,12 +179,14 @@ def test_a_migration_is_reported(raft_cluster, tmp_path, kind):
 
 
 @pytest.mark.full
-def test_loops_outlast_the_crash_of_all_nodes(raft_cluster, tmp_path):
+def test_loops_outlast_the_crash_of_all_nodes(raft_cluster, tmp_path, monkeypatch):
+    monkeypatch.setattr(change_poller, "_WAIT_SECONDS", 0.5)
     cluster = raft_cluster(shared={"it": ReplCounter}, data_dir=tmp_path, request_timeout=TIMEOUT)
     endpoints = [node.address for node in cluster]
     with RaftClient(endpoints, shared={"it": (proxy := ReplCounter())}, timeout=0.5):
         until_quiet(loop := changes(proxy, timeout=1))
         cluster.crash(0, 1, 2)
+        time.sleep(3)  # Longer than a request retries by itself.
         until_quiet(loop)
         cluster.start()
         eventually(lambda: next(loop), "the end of the outage is reported")

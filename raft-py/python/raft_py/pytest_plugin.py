@@ -29,11 +29,13 @@ def pytest_load_initial_conftests(early_config: pytest.Config) -> Generator[None
 
 
 @pytest.fixture
-def raft_cluster() -> Iterator[Callable[..., RaftCluster]]:
+def raft_cluster(request: pytest.FixtureRequest) -> Iterator[Callable[..., RaftCluster]]:
     """Starts clusters for a test: `cluster = raft_cluster(Bank, size=3)`. They stop after it."""
     # Not before a test wants it: other tests of the program need not load the package.
     from raft_py.testing import RaftCluster
 
+    if "tmp_path" in request.fixturenames:
+        request.getfixturevalue("tmp_path")  # It may be the `data_dir`, so it must outlast the clusters.
     clusters: list[RaftCluster] = []
 
     def start(*arguments: Any, **settings: Any) -> RaftCluster:
