@@ -4,6 +4,7 @@ import logging
 import re
 import shutil
 import threading
+from concurrent.futures import ThreadPoolExecutor
 from logging.handlers import BufferingHandler
 
 import pytest
@@ -197,6 +198,37 @@ def test_the_advice_after_a_crash_and_two_edits_recovers_the_data(host):
     with host.node(LimitedBank()) as node:
         run_advised_command(str(halted.value), node.address)
     assert host.total(Renamed) == 57
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("has_database", [False, True], ids=["alone", "beside a database"])
+def test_a_stop_under_traffic_leaves_nothing_to_replay(tmp_path, caplog, has_database):
+    peers = {name: f"127.0.0.1:{port}" for name, port in zip("abc", free_ports(3), strict=True)}
+
+    def start(name, bank, notes):
+        shared = {"bank": bank, "notes": notes} if has_database else {"bank": bank}
+        port = int(peers[name].rpartition(":")[2])
+        settings = {"peers": peers, "data_dir": tmp_path / name, "request_timeout": TIMEOUT}
+        return RaftNode(name, port, shared=shared, **settings)
+
+    def repeat(call):
+        while not is_over.is_set():
+            call()
+
+    is_over = threading.Event()
+    bank, notes = Bank(), Notes()
+    calls = [lambda: bank.deposit(1)] * 3 + [notes.add] * 3 * has_database
+    with start("a", bank, notes), start("b", Bank(), Notes()), ThreadPoolExecutor(len(calls)) as pool:
+        traffic = [pool.submit(repeat, call) for call in calls]
+        try:
+            for kind in [Bank, LimitedBank] * 2:
+                with start("c", edited := kind(), Notes()):
+                    edited.deposit(1)
+        finally:
+            is_over.set()
+    assert [call.exception() for call in traffic] == [None] * len(calls)
+    assert WARNING not in caplog.text
+    assert "without a snapshot" not in caplog.text
 
 
 def test_a_snapshot_follows_a_pause_in_the_commands(host):
