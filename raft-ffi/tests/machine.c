@@ -357,8 +357,15 @@ static void several_objects(void)
     CHECK(value == 1);
     raft_value_free(answer);
     client = open_client(port);
+    uint64_t before, revision;
+    CHECK(raft_client_changes(client, "hits", UINT64_MAX, 60000, TIMEOUT_MS, &before) == RAFT_OK);
+    CHECK(raft_client_changes(client, "hits", before, 10, TIMEOUT_MS, &revision) == RAFT_OK && revision == before);
     CHECK(raft_client_propose_on(client, "hits", "3", 1, TIMEOUT_MS, &answer) == RAFT_OK);
     raft_value_free(answer);
+    CHECK(THROUGH(node, raft_client_changes, "hits", before, 60000, 0, &revision) == RAFT_OK && revision > before);
+    CHECK(THROUGH(node, raft_client_changes, NULL, before, 0, 0, &revision) == RAFT_OK && revision == before);
+    CHECK(raft_client_changes(client, "hits", before, 60001, 0, &revision) == RAFT_BAD_REQUEST && revision == 0);
+    CHECK(raft_client_changes(client, "others", 0, 0, TIMEOUT_MS, &revision) == RAFT_OTHER_STATE_MACHINE);
     CHECK(raft_client_query_on(client, "hits", NULL, 0, RAFT_CONSISTENCY_DEFAULT, TIMEOUT_MS, &answer)
           == RAFT_OK);
     memcpy(&value, raft_value_data(answer), sizeof value);
