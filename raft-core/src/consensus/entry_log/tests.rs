@@ -251,3 +251,40 @@ fn deferred_entries_are_freed_as_new_ones_are_appended() {
     log.free_some();
     assert_eq!(log.cold, LogIndex(8));
 }
+
+#[test]
+fn only_unneeded_entries_get_less_space() {
+    let last = LogIndex(1000);
+    let remaining = |space, replicated, unneeded| {
+        let mut log = EntryLog::new((1..=last.0).map(|n| command(n, 10)).collect());
+        let [replicated, unneeded] = [replicated, unneeded].map(LogIndex);
+        log.evict(Retention { space, evictable: last, replicated, unneeded }, drop);
+        log.range(LogIndex(1)..=last).len()
+    };
+    let space = 160 * memory_cost(&command(1, 10));
+    assert_eq!(remaining(space, 1000, 1000), 10);
+    assert_eq!(remaining(space, 1000, 0), 160, "a follower");
+    assert_eq!(remaining(space, 1000, 900), 100, "an object has not settled the others");
+    assert_eq!(remaining(space, 500, 500), 500, "a member lacks the others");
+    assert_eq!(remaining(usize::MAX, 1000, 1000), 1000);
+}
+
+#[test]
+fn cold_entries_keep_only_their_terms() {
+    let last = 3 * CHUNK_ENTRIES as u64;
+    let term = |index| command(index, 0).term;
+    let mut log = EntryLog::new((1..=last).map(|n| command(n, 0)).collect());
+    log.evict_through(LogIndex(last - 1));
+    assert_eq!(log.chunks.len(), 1);
+    log.evict_through(LogIndex(last));
+    assert_eq!(log.chunks.len(), 0);
+    (last + 1..=last + 20).for_each(|n| log.append(command(n, 0)));
+    log.truncate(LogIndex(last + 1));
+    assert_eq!(log.last_term(), term(last));
+    log.append(command(last + 1, 0));
+    log.compact(LogIndex(25));
+    for index in 1..=last + 1 {
+        assert_eq!(log.term_at(LogIndex(index)), (index >= 25).then(|| term(index)), "at {index}");
+    }
+    assert_eq!(log.get(LogIndex(last + 1)), Some(&command(last + 1, 0)));
+}
