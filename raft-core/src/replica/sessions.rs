@@ -11,10 +11,10 @@ mod snapshot;
 use alloc::collections::BTreeMap;
 
 use bytes::Bytes;
-use crc::{CRC_64_XZ, Crc, Table};
 use serde::{Deserialize, Serialize};
 
 use crate::access::{is_refusal, without_caller};
+use crate::checksum::crc64;
 use crate::entry::{ClientId, Sequence, SessionStep};
 use crate::outcome::{CommandResult, Outcome};
 use crate::types::LogIndex;
@@ -38,8 +38,6 @@ const RESPONSE_COST: usize = 64;
 /// The maximum number of sessions whose responses one command of a leader evicts.
 const MAX_EVICTIONS: usize = 16_384;
 
-static FINGERPRINT: Crc<u64, Table<16>> = Crc::<u64, Table<16>>::new(&CRC_64_XZ);
-
 /// A command's checksum. It shows whether a retried command is the same one, also if its caller has a new
 /// token by then.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -47,7 +45,7 @@ struct Fingerprint(u64);
 
 impl Fingerprint {
     fn of(command: &Bytes) -> Fingerprint {
-        Fingerprint(FINGERPRINT.checksum(&without_caller(command)))
+        Fingerprint(crc64(&without_caller(command)))
     }
 }
 
@@ -331,8 +329,8 @@ impl Sessions {
 
     fn touch(&mut self, index: LogIndex, client: &ClientId) -> Option<&mut Session> {
         let (used, session) = self.sessions.get_mut(client)?;
-        self.by_use.remove(used);
-        self.by_use.insert(index, client.clone());
+        let client = self.by_use.remove(used).unwrap_or_else(|| client.clone());
+        self.by_use.insert(index, client);
         *used = index;
         Some(session)
     }
