@@ -19,6 +19,7 @@ mod abandoned_writes;
 mod elections;
 mod large_state;
 mod local_reads;
+mod shared_gets;
 
 /// Adds numbers, and answers with the sum.
 #[derive(Default, Serialize, Deserialize)]

@@ -42,6 +42,7 @@ impl FailedNode {
         match input {
             Input::Propose { respond, .. }
             | Input::Query { respond, .. }
+            | Input::Get { respond, .. }
             | Input::Administer { respond, .. } => respond.send(refusal()),
             Input::Report(ReportRequest::Beginning(respond)) => {
                 let _ = respond.send(beginning(&self.replica));

@@ -13,6 +13,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use bytes::Bytes;
+use raft_core::kv::Item;
 use raft_core::replica::Reply;
 use raft_core::types::Time;
 use raft_fork::sync::Mutex;
@@ -43,13 +45,19 @@ fn this_thread() -> u64 {
 pub(crate) struct NodeReply {
     pub(crate) reply: Reply,
     pub(crate) error: Option<Box<RequestError>>,
+    /// What a get has found.
+    pub(crate) item: Option<Item>,
     /// Other callers wait until this is dropped.
     batch: Option<ReplyBatch>,
 }
 
 impl NodeReply {
     pub(super) fn new(reply: Reply, error: Option<RequestError>) -> NodeReply {
-        NodeReply { reply, error: error.map(Box::new), batch: None }
+        NodeReply { reply, error: error.map(Box::new), item: None, batch: None }
+    }
+
+    pub(super) fn of_item(item: Option<Item>) -> NodeReply {
+        NodeReply { reply: Reply::Found(Bytes::new()), error: None, item, batch: None }
     }
 }
 
@@ -171,8 +179,6 @@ impl Drop for ReplyBatcher {
 #[cfg(test)]
 mod tests {
     use std::thread;
-
-    use bytes::Bytes;
 
     use super::*;
 

@@ -3,12 +3,13 @@
 //! A future stores each value that lives across an `await`. To keep futures small, a `match` on a response
 //! ends before the next `await`.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use raft_core::access::{self, TokenRole, is_refusal, machine_command};
 use raft_core::consensus::{DiskReport, PeerRoute};
 use raft_core::entry::{ClientId, Command, Sequence, SessionStep};
+use raft_core::kv::{Item, Key};
 use raft_core::parts::is_for_object;
 use raft_core::replica::{CommandResult, Outcome, Refused, Reply};
 use raft_core::types::{Level, NodeId, Time};
@@ -160,6 +161,19 @@ impl Node {
         let response = self.send(|to| Input::Query { query, deadline, consistency, respond: to.into() })?;
         match response.await {
             Ok(NodeReply { reply: Reply::Found(found), .. }) => return Ok(found),
+            Ok(result) => return Err(refusal(result)),
+            Err(_) => {}
+        }
+        Err(Box::pin(self.lost_read_error()).await)
+    }
+
+    /// Reads a key linearizably, for the program that embeds this node, which may read all keys.
+    pub(crate) async fn get_own(&self, key: Key, deadline: Instant) -> Result<Option<Item>, RequestError> {
+        self.check_can_read(ReadOptions::default())?;
+        let deadline = Time::ZERO + deadline.saturating_duration_since(self.shared.origin);
+        let response = self.send(|to| Input::Get { key, deadline, respond: to.into() })?;
+        match response.await {
+            Ok(NodeReply { reply: Reply::Found(_), item, .. }) => return Ok(item),
             Ok(result) => return Err(refusal(result)),
             Err(_) => {}
         }

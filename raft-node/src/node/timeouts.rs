@@ -6,21 +6,32 @@ use std::sync::mpsc::channel;
 use std::time::{Duration, Instant};
 
 use tokio::sync::oneshot;
-use tokio::time::timeout;
+use tokio::time::{timeout, timeout_at};
 
 use raft_common::system::threads;
 
 /// Waits for `work`, at most this long. Returns `None` on timeout.
-///
-/// The caller may be a test with tokio's paused clock, which advances whenever that runtime is idle, even
-/// though the node is working on other threads. A thread then waits for the remaining time.
 pub(crate) async fn within<T>(limit: Duration, work: impl Future<Output = T>) -> Option<T> {
     let begun = Instant::now();
     let mut work = pin!(work);
     if let Ok(done) = timeout(limit, &mut work).await {
         return Some(done);
     }
-    let left = limit.saturating_sub(begun.elapsed());
+    within_real_time(limit.saturating_sub(begun.elapsed()), work).await
+}
+
+/// As [`within`], until a deadline. It does not read the clock.
+pub(crate) async fn before<T>(deadline: Instant, work: impl Future<Output = T>) -> Option<T> {
+    let mut work = pin!(work);
+    if let Ok(done) = timeout_at(deadline.into(), &mut work).await {
+        return Some(done);
+    }
+    within_real_time(deadline.saturating_duration_since(Instant::now()), work).await
+}
+
+/// The caller may be a test with tokio's paused clock, which advances whenever that runtime is idle, even
+/// though the node is working on other threads. A thread then waits for the remaining time.
+async fn within_real_time<T>(left: Duration, work: impl Future<Output = T>) -> Option<T> {
     if left.is_zero() {
         return None;
     }

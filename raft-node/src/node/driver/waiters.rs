@@ -1,5 +1,6 @@
 //! The callers that wait for the replica, by the tokens of their requests.
 
+use raft_core::kv::Key;
 use raft_core::replica::{CallReply, Token};
 use raft_core::types::Time;
 use rustc_hash::FxHashMap;
@@ -7,12 +8,16 @@ use tokio::sync::oneshot;
 
 use crate::node::reply_batcher::ReplySender;
 
+/// Gets that share a query. There is at least one.
+pub(super) type Gets = Vec<(Key, ReplySender)>;
+
 pub(super) enum Waiter {
     Client(ReplySender),
     /// The client of a write, and when the write arrived.
     Writer(ReplySender, Time),
     /// The same, if the write is a command for an object.
     Proposer(ReplySender, Time),
+    Gets(Gets),
     Call(oneshot::Sender<CallReply>),
 }
 
@@ -22,11 +27,15 @@ pub(super) struct Waiters {
     all: FxHashMap<u64, Waiter>,
     last_token: u64,
     has_answered: bool,
+    uncounted_gets: usize,
 }
 
 impl Waiters {
     /// Adds a caller, and returns the token for its request.
     pub(super) fn add(&mut self, waiter: Waiter) -> Token {
+        if let Waiter::Gets(gets) = &waiter {
+            self.uncounted_gets += gets.len() - 1;
+        }
         self.last_token += 1;
         self.all.insert(self.last_token, waiter);
         Token(self.last_token)
@@ -34,7 +43,11 @@ impl Waiters {
 
     pub(super) fn remove(&mut self, token: Token) -> Option<Waiter> {
         self.has_answered = true;
-        self.all.remove(&token.0)
+        let waiter = self.all.remove(&token.0);
+        if let Some(Waiter::Gets(gets)) = &waiter {
+            self.uncounted_gets -= gets.len() - 1;
+        }
+        waiter
     }
 
     /// Whether the caller of this write may have given up.
@@ -51,6 +64,11 @@ impl Waiters {
     }
 
     pub(super) fn len(&self) -> usize {
-        self.all.len()
+        self.all.len() + self.uncounted_gets
+    }
+
+    /// The number of gets besides one for each of their queries, which the replica counts.
+    pub(super) fn uncounted_gets(&self) -> usize {
+        self.uncounted_gets
     }
 }
