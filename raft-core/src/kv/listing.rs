@@ -1,7 +1,9 @@
 //! Lists keys, as they are or as they were at an earlier revision.
 
 use alloc::boxed::Box;
+use alloc::collections::BinaryHeap;
 use alloc::vec::Vec;
+use core::cmp::Reverse;
 
 use serde::{Deserialize, Serialize};
 
@@ -13,6 +15,11 @@ use crate::types::LogIndex;
 
 /// The maximum number of keys in a page of an earlier revision, which have to be sorted.
 const MAX_EARLIER_KEYS: u32 = 1 << 14;
+
+/// While a page of an earlier revision is merged, each source skips this many newer items at a time.
+const SKIPPED_AT_ONCE: usize = 64;
+
+type ItemIter<'a> = Box<dyn DoubleEndedIterator<Item = &'a StoredItem> + 'a>;
 
 /// The response to a listing.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -42,7 +49,7 @@ impl Store {
     }
 
     /// The selected keys, in order.
-    pub(super) fn select(&self, keys: &Keys) -> Box<dyn DoubleEndedIterator<Item = &StoredItem> + '_> {
+    pub(super) fn select(&self, keys: &Keys) -> ItemIter<'_> {
         match keys {
             Keys::One(key) => Box::new(self.stored(key).into_iter()),
             Keys::Range { .. } if let Some(bounds) = keys.bounds() => Box::new(self.items.range(bounds)),
@@ -60,12 +67,7 @@ impl Store {
         if listing.show == ListingContent::Count {
             return Page { count: self.count(&listing.keys) as u64, ..Page::default() };
         }
-        self.fill(self.select_in_order(listing), listing, max)
-    }
-
-    fn select_in_order(&self, listing: &Listing) -> Box<dyn DoubleEndedIterator<Item = &StoredItem> + '_> {
-        let items = self.select(&listing.keys);
-        if listing.descending { Box::new(items.rev()) } else { items }
+        self.fill(in_order(self.select(&listing.keys), listing), listing, max)
     }
 
     pub(super) fn count(&self, keys: &Keys) -> usize {
@@ -95,24 +97,46 @@ impl Store {
     }
 
     /// Lists the items that have not changed since a revision, together with those that were replaced since.
-    /// This passes the later changes at most once.
-    fn earlier(&self, listing: &Listing, revision: LogIndex) -> Page {
+    fn earlier<'a>(&'a self, listing: &Listing, revision: LogIndex) -> Page {
+        let keys = &listing.keys;
         if listing.show == ListingContent::Count {
-            let growth = self.history.growth_since(revision, &listing.keys);
-            let count = self.count(&listing.keys).saturating_add_signed(-growth);
+            let growth = self.history.later_changes(revision).growth(keys);
+            let count = self.count(keys).saturating_add_signed(-growth);
             return Page { count: count as u64, ..Page::default() };
         }
         let listing = Listing { limit: listing.limit.min(MAX_EARLIER_KEYS), ..listing.clone() };
+        // Each key has at most one such item, because only its first later change has replaced one that old.
+        let existed = move |stored: &&StoredItem| stored.revision <= revision;
+        if let Keys::One(key) = keys
+            && self.stored(key).as_ref().is_some_and(existed)
+        {
+            return self.listing(&listing, Self::PAGE_BYTES);
+        }
+        // A source that skipped all newer items at once could pass far beyond the page.
+        let thinned = |source: ItemIter<'a>| {
+            let visited = source.inspect(|_| self.work.add(1)).zip(1..);
+            let kept = visited.filter(move |(stored, nth)| existed(stored) || nth % SKIPPED_AT_ONCE == 0);
+            kept.map(|(stored, _)| stored)
+        };
+        let sources = self.sources(&listing, revision).into_iter().map(thinned).collect();
+        if listing.descending {
+            self.fill(merge(sources, Reverse).filter(existed), &listing, Self::PAGE_BYTES)
+        } else {
+            self.fill(merge(sources, |stored| stored).filter(existed), &listing, Self::PAGE_BYTES)
+        }
+    }
+
+    /// The items that can be on a page of an earlier revision. Each source is in the order of the page.
+    fn sources(&self, listing: &Listing, revision: LogIndex) -> Vec<ItemIter<'_>> {
+        let keys = &listing.keys;
+        let later = self.history.later_changes(revision);
+        let unsorted = later.replaced_unsorted().filter(|stored| stored.revision <= revision);
+        let selected = unsorted.inspect(|_| self.work.add(1)).filter(|stored| keys.contains(stored.key()));
         // One more than the limit shows whether more keys follow.
-        let wanted = listing.limit as usize + 1;
-        let visit = |_: &&StoredItem| self.work.add(1);
-        let current = self.select_in_order(&listing).inspect(visit);
-        let unchanged = current.filter(|stored| stored.revision <= revision).take(wanted);
-        let replaced = self.history.replaced_since(revision).inspect(visit);
-        let items = unchanged.chain(replaced.filter(|stored| listing.keys.contains(stored.key())));
-        let max = if let Keys::One(_) = listing.keys { 1 } else { usize::MAX };
-        let first = first_in_order(items.take(max), wanted, listing.descending);
-        self.fill(first.into_iter(), &listing, Self::PAGE_BYTES)
+        let first = first_in_order(selected, listing.limit as usize + 1, listing.descending);
+        let mut sources = Vec::from([Box::new(first.into_iter()), in_order(self.select(keys), listing)]);
+        sources.extend(later.replaced_in_order(keys).map(|replaced| in_order(Box::new(replaced), listing)));
+        sources
     }
 
     /// Makes a page of the first items.
@@ -136,6 +160,28 @@ impl Store {
         self.work.add(page.count * RESULT_WORK);
         page
     }
+}
+
+fn in_order<'a>(ascending: ItemIter<'a>, listing: &Listing) -> ItemIter<'a> {
+    if listing.descending { Box::new(ascending.rev()) } else { ascending }
+}
+
+/// Merges sources that are each sorted by `order`.
+fn merge<'a, K: Ord>(
+    mut sources: Vec<impl Iterator<Item = &'a StoredItem>>,
+    order: impl Fn(&'a StoredItem) -> K,
+) -> impl Iterator<Item = &'a StoredItem> {
+    let count = sources.len();
+    let mut advance = move |source: usize| {
+        let stored = sources[source].next()?;
+        Some(Reverse((order(stored), source, stored)))
+    };
+    let mut heads: BinaryHeap<_> = (0..count).filter_map(&mut advance).collect();
+    core::iter::from_fn(move || {
+        let Reverse((_, source, stored)) = heads.pop()?;
+        heads.extend(advance(source));
+        Some(stored)
+    })
 }
 
 /// Returns the first `count` items, which is at least 1, in the order of their keys. Takes linear time, and

@@ -59,6 +59,58 @@ fn a_page_of_an_earlier_revision_visits_each_later_change_once() {
     }
 }
 
+/// The history has many blocks, some of them evicted, and more of them get an index with each page.
+#[test]
+fn the_pages_of_an_earlier_revision_visit_only_the_changes_of_their_keys() {
+    const KEYS: u64 = 20_000;
+    const PAGE: usize = 500;
+    let mut store = Store::with_history(7 << 20);
+    store.level_raised(Level::LATEST);
+    let mut index = 0;
+    let mut change_all = |store: &mut Store, change: &dyn Fn(u64) -> Operation| {
+        for first in (0..KEYS).step_by(100) {
+            index += 1;
+            let shuffled = (first..first + 100).map(|n| n * 7919 % KEYS);
+            results(transact(store, index, vec![], shuffled.map(change).collect()));
+        }
+    };
+    change_all(&mut store, &|n| set(&key(n), "1"));
+    let revision = Some(store.revision());
+    let then = content(&store, None);
+    change_all(&mut store, &|n| {
+        if n % 3 == 0 { delete(Keys::One(bytes(&key(n)))) } else { set(&key(n), "2") }
+    });
+    change_all(&mut store, &|n| set(&format!("{}{}", key(n), ["", "/new"][n as usize % 2]), "3"));
+    assert!(store.oldest() > LogIndex::ZERO);
+    let page_at = |listing: &Listing| match store.listing_at(listing, revision) {
+        ListingResult::Page { page, .. } => page,
+        other => panic!("{other:?}"),
+    };
+    for descending in [false, true] {
+        let before = store.work.done();
+        let mut keys = prefix();
+        let mut found = Vec::new();
+        while found.len() < then.len() {
+            let page = page_at(&Listing { limit: PAGE as u32, descending, ..listing(keys.clone()) });
+            found.extend(page.items.iter().map(pair));
+            assert_eq!((page.items.len(), page.more), (PAGE, found.len() < then.len()));
+            (_, keys) = keys.split_after(&page.items[PAGE - 1].key, descending);
+            let left = page_at(&Listing { keys: keys.clone(), ..count() }).count;
+            assert_eq!(left as usize, then.len() - found.len());
+        }
+        if descending {
+            found.reverse();
+        }
+        assert!(found == then);
+        // A pass over the history for each page would take 40 for each key.
+        assert!(store.work.done() - before < 22 * KEYS, "{}", store.work.done() - before);
+    }
+    for n in (0..KEYS).step_by(997) {
+        assert_eq!(pair(&page_at(&listing(Keys::One(bytes(&key(n))))).items[0]), then[n as usize]);
+        assert_eq!(page_at(&listing(Keys::One(bytes(&format!("{}/new", key(n)))))).items, []);
+    }
+}
+
 #[test]
 fn a_transaction_that_visits_too_many_keys_is_refused_from_level_5_on() {
     let exists = Condition { keys: prefix(), is: Comparison::Greater, operand: Operand::Version(0) };
