@@ -5,7 +5,7 @@
 //! before it has ended.
 
 use std::collections::HashMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use raft_fork::sync::Mutex;
 use raft_node::node::Key;
@@ -19,8 +19,8 @@ struct CallGroup {
     is_reads: bool,
     /// Closes when the group before this one has ended.
     earlier: Option<watch::Receiver<()>>,
-    /// Dropped with the last call of this group.
-    running: watch::Sender<()>,
+    /// Dropped with the last call of this group. Created only if another group follows, which is rare.
+    running: OnceLock<watch::Sender<()>>,
 }
 
 /// A call's position in the order of its key. Drop it when the call has ended.
@@ -38,8 +38,8 @@ impl KeyOrdering {
         let group = match groups.get(&key) {
             Some(last) if last.is_reads && is_read => Arc::clone(last),
             last => {
-                let earlier = last.map(|last| last.running.subscribe());
-                Arc::new(CallGroup { is_reads: is_read, earlier, running: watch::Sender::default() })
+                let earlier = last.map(|last| last.running.get_or_init(watch::Sender::default).subscribe());
+                Arc::new(CallGroup { is_reads: is_read, earlier, running: OnceLock::new() })
             }
         };
         groups.insert(key.clone(), Arc::clone(&group));
