@@ -19,6 +19,7 @@ from pathlib import Path
 
 import pytest
 from raft_harness import Cluster, MakeCluster, Node, Process, eventually
+from raft_harness.c_toolchain import prefix, require_tools
 from raft_harness.namespaces import NamespaceCluster, unavailable_reason
 from raft_harness.process import PYTHON_TESTS
 from raft_harness.python_binding import environment
@@ -30,11 +31,12 @@ pytestmark = pytest.mark.full
 SECONDS = float(os.environ.get("RAFT_LOCKS_SECONDS", "12"))
 DEADLINE = int(SECONDS * 1.2) + 90
 SEED = seed()
-TTL = 1.5
+TTL = 2
+"""etcdctl takes only whole seconds."""
 MAX_EXPIRY_DELAY = 1.0
 """How late a lease may expire, in seconds."""
 WORKERS = 4
-PROGRAM = PYTHON_TESTS / "raft_harness/lock_worker.py"
+PROGRAM = "raft_harness.lock_worker"
 
 
 @dataclass(frozen=True, order=True)
@@ -50,22 +52,26 @@ class WorkerEvent:
 
 
 class LockWorkers:
-    """The processes that share the lock, and one that watches who leads. The first `old` ones run the
-    previous release."""
+    """The processes that share the lock, each through its interface, and one that watches who leads. An
+    interface that ends in `-old` is that of the previous release."""
 
-    def __init__(self, cluster: Cluster, directory: Path, old: int) -> None:
+    def __init__(self, cluster: Cluster, directory: Path, interfaces: list[str]) -> None:
         self.cluster, self.directory = cluster, directory
-        self.old = old
+        self.tasks = [*interfaces, "watch"]
         self.processes = [self._start(n) for n in range(WORKERS)]
-        self.watcher = self._start(WORKERS, "watch")
+        self.watcher = self._start(WORKERS)
 
-    def _start(self, n: int, task: str = "work") -> Process:
+    def _start(self, n: int) -> Process:
         inside = self.cluster.hub if isinstance(self.cluster, NamespaceCluster) else None
         where = [] if inside is None else ["ip", "netns", "exec", inside]
         nodes = [node.address for node in self.cluster]
-        command = [*where, sys.executable, str(PROGRAM), task, str(TTL), *nodes]
-        package = {"PYTHONPATH": str(previous_package())} if n < self.old else {}
-        return Process(command, self.directory / f"worker{n}", env=environment() | package)
+        task = self.tasks[n].removesuffix("-old")
+        command = [*where, sys.executable, "-m", PROGRAM, task, str(TTL), *nodes]
+        packages = [previous_package()] if task != self.tasks[n] else []
+        variables = {"PYTHONPATH": os.pathsep.join(map(str, [*packages, PYTHON_TESTS]))}
+        if task == "c":
+            variables["LIBRAFT"] = str(prefix().library)
+        return Process(command, self.directory / f"worker{n}", env=environment() | variables)
 
     def events(self) -> list[WorkerEvent]:
         """All events so far, in order."""
@@ -108,11 +114,12 @@ def _kill_holder(workers: LockWorkers) -> float:
 
 def _pause_holder(workers: LockWorkers) -> float:
     holder = workers.holder()
-    workers.processes[holder].send(signal.SIGSTOP)
+    group = workers.processes[holder].pid  # It includes etcdctl.
+    os.killpg(group, signal.SIGSTOP)
     at = time.monotonic()
     workers.holder()
     time.sleep(0.1)
-    workers.processes[holder].send(signal.SIGCONT)
+    os.killpg(group, signal.SIGCONT)
     return at
 
 
@@ -176,21 +183,27 @@ def _longest_wait(events: list[WorkerEvent], faults: list[tuple[str, float]]) ->
 
 
 @pytest.mark.parametrize(
-    "old",
+    "interfaces",
     [
-        pytest.param(0, marks=pytest.mark.deadline(DEADLINE)),
-        # It may have to build that release.
-        pytest.param(WORKERS // 2, marks=[pytest.mark.long, pytest.mark.deadline(DEADLINE + 3000)]),
+        pytest.param("python python c etcd-api", marks=pytest.mark.deadline(DEADLINE)),
+        pytest.param("etcdctl etcdctl c etcd-api", marks=[pytest.mark.long, pytest.mark.deadline(DEADLINE)]),
+        # These may have to build that release.
+        *(
+            pytest.param(interfaces, marks=[pytest.mark.long, pytest.mark.deadline(DEADLINE + 3000)])
+            for interfaces in ("python-old python-old python python", "python-old python-old c etcd-api")
+        ),
     ],
 )
 def test_a_lock_has_one_holder_whatever_fails(
-    make_cluster: MakeCluster, tmp_path: Path, timed: bool, old: int
+    make_cluster: MakeCluster, tmp_path: Path, timed: bool, interfaces: str
 ) -> None:
+    if "etcdctl" in interfaces:
+        require_tools("etcdctl", "setpriv")
     can_cut = unavailable_reason() is None
     cluster = make_cluster(3, kind=NamespaceCluster if can_cut else Cluster).start()
     names = [name for name in FAULTS if can_cut or "cut" not in name]
     chance = random.Random(SEED)
-    workers = LockWorkers(cluster, tmp_path, old)
+    workers = LockWorkers(cluster, tmp_path, interfaces.split())
     struck: list[tuple[str, float]] = []
     try:
         workers.holder()

@@ -1,6 +1,6 @@
 //! The interface through which the calls use the node.
 
-use raft_core::kv::{Answer, Changes, Command, Keys, Request, Response};
+use raft_core::kv::{Answer, Changes, Command, Keys, LockWaiters, Request, Response};
 use raft_core::replica::Consistency;
 use raft_core::types::{Level, LogIndex};
 
@@ -36,6 +36,9 @@ pub trait Backend: Sync {
 
     /// Returns 64 random bits.
     fn random(&self) -> u64;
+
+    /// Runs a short function on what the member's calls share about the queues of locks.
+    fn with_lock_waiters<T>(&self, access: impl FnOnce(&mut LockWaiters) -> T) -> T;
 
     /// Commits a command. Returns its response and its log index.
     fn commit(&self, command: Command) -> impl Future<Output = Result<(Answer, LogIndex), Error>> + Send;

@@ -22,6 +22,7 @@ mod joining;
 mod lease;
 mod observer;
 mod queue;
+mod waiter;
 
 use std::fmt;
 use std::future::pending;
@@ -268,6 +269,6 @@ impl Store {
     /// Returns the keys in the queue of a lock or an election, the holder's first. The read is linearizable.
     pub async fn contenders(&self, name: &str) -> Result<Vec<KeyValue>, Failure> {
         check_name(name)?;
-        Ok(queue::contenders(self, name, true).await?.0)
+        Ok(waiter::contenders(self, name, true).await?.0)
     }
 }

@@ -12,7 +12,8 @@ use raft_common::lock::check_name;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Leader;
-use super::queue::{RETRY_DELAY, contenders};
+use super::queue::RETRY_DELAY;
+use super::waiter::contenders;
 use crate::store::{IntoKeys as _, Store, prefix};
 
 /// How often the leader is read again without an event. The watched node may hang, and the end of a lease

@@ -6,14 +6,14 @@ use std::time::Duration;
 use futures_util::future::select;
 use raft_common::failure::{Failure, FailureCode};
 use raft_common::lock::check_name;
-use raft_core::kv::Contention;
 use tokio::sync::{SemaphorePermit, oneshot};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::joining::Joined;
 use super::lease::LOG_TARGET;
+use super::waiter::{QueueView, Waiter};
 use super::{Lease, Lock, LockOptions};
-use crate::store::{Consistency, KeyValue, KeyValueExt as _, LeaseId, Range, Revision, Store, Value, prefix};
+use crate::store::{Consistency, KeyValue, KeyValueExt as _, Revision, Store, Value};
 
 /// The time that a request gets even if the caller's timeout is over.
 const MIN_REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
@@ -125,8 +125,9 @@ impl Contender<'_> {
 
     /// Waits until the key is the oldest. Returns false if it is gone and the contender has to queue again.
     async fn wait(&self, lease: &Lease, key: &str, token: Revision) -> Result<bool, Failure> {
+        let waiter = Waiter::enter(self.store, self.name, key, token);
         loop {
-            let (queue, revision) = self.list().await?;
+            let QueueView { contenders: queue, has_holder, revision } = self.read(&waiter).await?;
             let has_time = !self.remaining().is_zero();
             let id = Some(lease.id());
             match queue.iter().position(|row| row.key == key && row.created == token && row.lease == id) {
@@ -139,7 +140,7 @@ impl Contender<'_> {
                     self.await_change(&queue[position - 1], &queue[position], revision).await;
                 }
                 Some(_) => {
-                    let holder = queue[0].key_str();
+                    let holder = if has_holder { queue[0].key_str() } else { "another caller".into() };
                     let message = format!("the lock {} is held by {holder}: retry later", self.name);
                     return Err(Failure::new(FailureCode::Conflict, message));
                 }
@@ -149,11 +150,11 @@ impl Contender<'_> {
 
     /// Reads the queue, and retries during an outage. The key survives that: only a leader expires leases,
     /// and a new leader restarts their TTL.
-    async fn list(&self) -> Result<(Vec<KeyValue>, Revision), Failure> {
+    async fn read(&self, waiter: &Waiter<'_>) -> Result<QueueView, Failure> {
         let mut on_outage = self.options.on_outage.as_ref();
         loop {
             let permit = self.read_permit().await;
-            let listed = contenders(&self.store.with_timeout(self.request_timeout()), self.name, false).await;
+            let listed = waiter.read(self.request_timeout()).await;
             drop(permit);
             match listed {
                 Err(failure) if self.may_retry(&failure) => {
@@ -234,44 +235,5 @@ impl Contender<'_> {
             self.options.ttl, self.name
         );
         Failure::new(FailureCode::LeaseNotFound, message)
-    }
-}
-
-/// Returns the contenders from the oldest on, and the revision of that list.
-pub(super) async fn contenders(
-    store: &Store,
-    name: &str,
-    values: bool,
-) -> Result<(Vec<KeyValue>, Revision), Failure> {
-    let store = store.with_consistency(Consistency::Linearizable);
-    let start = format!("{name}/");
-    let range = Range::new(prefix(&start));
-    let found = store.range(if values { range } else { range.keys_only() }).await?;
-    let mut queue = Vec::new();
-    for row in found.items {
-        if is_contender(&store, &start, &row).await? {
-            queue.push(row);
-        }
-    }
-    queue.sort_by_key(|row| row.created);
-    Ok((queue, found.revision))
-}
-
-/// Whether a key is in the queue.
-async fn is_contender(store: &Store, prefix: &str, row: &KeyValue) -> Result<bool, Failure> {
-    let Contention::IfLeaseExists(leases) = Contention::of(row, prefix) else { return Ok(true) };
-    for lease in leases {
-        if has_lease(store, lease).await? {
-            return Ok(true);
-        }
-    }
-    Ok(false)
-}
-
-/// Whether a lease exists. That includes the leases that the caller's token may not read.
-async fn has_lease(store: &Store, lease: LeaseId) -> Result<bool, Failure> {
-    match store.lease_info(lease).await {
-        Err(failure) if failure.code == FailureCode::Forbidden => Ok(true),
-        info => Ok(info?.is_some()),
     }
 }

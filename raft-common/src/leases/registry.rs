@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures_util::{StreamExt as _, stream};
-use raft_core::kv::LeaseId;
+use raft_core::kv::{LeaseId, LockWaiters};
 use raft_core::types::LogIndex;
 use raft_fork::sync::Mutex;
 use tokio::sync::{RwLock, Semaphore};
@@ -33,12 +33,19 @@ pub struct LeaseRegistry {
     /// Limits the concurrent reads of lock waiters, each of which may take a connection. Only background
     /// tasks hold its permits.
     pub waiter_reads: Semaphore,
+    /// What those waiters know about their queues.
+    pub lock_waiters: Mutex<LockWaiters>,
 }
 
 impl Default for LeaseRegistry {
     fn default() -> LeaseRegistry {
-        let (state, renewals) = Default::default();
-        LeaseRegistry { state, renewals, waiter_reads: Semaphore::new(MAX_CONCURRENT_WAITER_READS) }
+        let (state, renewals, lock_waiters) = Default::default();
+        LeaseRegistry {
+            state,
+            renewals,
+            lock_waiters,
+            waiter_reads: Semaphore::new(MAX_CONCURRENT_WAITER_READS),
+        }
     }
 }
 

@@ -7,12 +7,13 @@
 //! abandoned one can fail at any later time. See `withdraw`.
 
 use bytes::Bytes;
-use raft_core::kv::{Keys, Listing, ListingContent};
+use raft_core::kv::{self, Contender, Keys, Listing, ListingContent, QueueRead};
 use raft_core::replica::Consistency;
 use raft_core::types::LogIndex;
 
 use super::lease::lease_grant;
 use super::range::read_pages;
+use super::store;
 use super::txn::txn;
 use super::write::delete_range;
 use crate::backend::Backend;
@@ -68,7 +69,7 @@ pub async fn resign(backend: &impl Backend, request: ResignRequest) -> Result<He
 /// Returns the leader of an election.
 pub async fn leader(backend: &impl Backend, request: LeaderRequest) -> Result<LeaderResponse, Error> {
     let (contenders, revision) = contenders(backend, &request.name, ListingContent::Values).await?;
-    let kv = contenders.into_iter().next().ok_or(Error::ELECTION_NO_LEADER)?;
+    let kv = contenders.into_iter().next().map(convert::key_value).ok_or(Error::ELECTION_NO_LEADER)?;
     Ok(LeaderResponse { header: backend.origin().header(revision), kv: Some(kv) })
 }
 
@@ -114,7 +115,7 @@ impl ElectionObserver {
         loop {
             let (contenders, revision) = contenders(backend, &self.name, ListingContent::Values).await?;
             let is_new = |first: &KeyValue| self.known.as_ref().is_none_or(|(known, _)| known != first);
-            if let Some(first) = contenders.into_iter().next().filter(is_new) {
+            if let Some(first) = contenders.into_iter().next().map(convert::key_value).filter(is_new) {
                 return Ok((first, revision));
             }
             wait(backend, keys_of(&self.name), revision).await?;
@@ -187,15 +188,61 @@ async fn withdraw(backend: &impl Backend, own: &LeaderKey, written: i64) -> Resu
 }
 
 async fn wait_for_predecessors(backend: &impl Backend, own: &LeaderKey) -> Result<Option<LogIndex>, Error> {
+    let waiter = Waiter::enter(backend, own);
     loop {
-        let (contenders, revision) = contenders(backend, &own.name, ListingContent::Keys).await?;
-        let is_own = |kv: &KeyValue| kv.key == own.key && kv.create_revision == own.rev;
-        match contenders.iter().position(is_own) {
+        let (contenders, revision) = waiter.read().await?;
+        let predecessor = match contenders.iter().position(|contender| *contender == waiter.own) {
             None => return Ok(None),
             Some(0) => return Ok(Some(revision)),
-            // Each contender watches only the one before it, so a release wakes only one.
-            Some(place) => wait(backend, Keys::One(contenders[place - 1].key.clone()), revision).await?,
+            Some(place) => Bytes::copy_from_slice(&contenders[place - 1].key),
+        };
+        drop(contenders);
+        // Each contender watches only one before it, so a release wakes few.
+        wait(backend, Keys::One(predecessor), revision).await?;
+    }
+}
+
+/// A call that waits for a lock, until this is dropped.
+struct Waiter<'a, B: Backend> {
+    backend: &'a B,
+    name: &'a [u8],
+    own: Contender,
+}
+
+impl<'a, B: Backend> Waiter<'a, B> {
+    fn enter(backend: &'a B, key: &'a LeaderKey) -> Waiter<'a, B> {
+        let own = Contender { created: LogIndex(key.rev.cast_unsigned()), key: key.key.clone() };
+        backend.with_lock_waiters(|waiters| waiters.enter(&key.name, &own));
+        Waiter { backend, name: &key.name, own }
+    }
+
+    /// Returns enough contenders, from the oldest on, to show whether this one is gone, is the oldest, or has
+    /// another before it. Also returns the store's revision.
+    async fn read(&self) -> Result<(Vec<Contender>, LogIndex), Error> {
+        let Waiter { backend, name, own } = self;
+        loop {
+            let read = backend.with_lock_waiters(|waiters| waiters.next_read(name, own));
+            let (rows, revision) = match &read {
+                QueueRead::All => contenders(*backend, name, ListingContent::Keys).await?,
+                QueueRead::Keys { earlier, .. } => {
+                    let gets = own.read_with(earlier);
+                    let (result, revision) =
+                        store::transact(*backend, gets, Consistency::Linearizable).await?;
+                    (Contender::rows_of(result), revision)
+                }
+            };
+            let mut found: Vec<Contender> = rows.iter().map(Contender::of).collect();
+            found.sort();
+            if backend.with_lock_waiters(|waiters| waiters.learn(name, own, &read, found.clone())) {
+                return Ok((found, revision));
+            }
         }
+    }
+}
+
+impl<B: Backend> Drop for Waiter<'_, B> {
+    fn drop(&mut self) {
+        self.backend.with_lock_waiters(|waiters| waiters.leave(self.name, &self.own));
     }
 }
 
@@ -217,11 +264,11 @@ async fn contenders(
     backend: &impl Backend,
     name: &[u8],
     show: ListingContent,
-) -> Result<(Vec<KeyValue>, LogIndex), Error> {
+) -> Result<(Vec<kv::KeyValue>, LogIndex), Error> {
     let listing = Listing { keys: keys_of(name), descending: false, limit: u32::MAX, show };
     let (found, revision) = read_pages(backend, listing, None, Consistency::Linearizable).await?;
-    let mut contenders: Vec<KeyValue> = found.into_iter().flatten().map(convert::key_value).collect();
-    contenders.sort_by_key(|kv| kv.create_revision);
+    let mut contenders: Vec<kv::KeyValue> = found.into_iter().flatten().collect();
+    contenders.sort_by_key(|row| row.created);
     Ok((contenders, revision))
 }
 

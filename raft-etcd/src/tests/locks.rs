@@ -101,3 +101,19 @@ fn an_observer_sees_each_value_and_each_leader() {
     assert_eq!(announce(), Err(Error::ELECTION_NOT_LEADER));
     assert_eq!(done(leader(&node, name())).unwrap().kv.unwrap().value, "four");
 }
+
+#[test]
+fn each_of_many_waiters_reads_only_a_few_keys() {
+    const WAITERS: usize = 200;
+    let node = SingleNodeBackend::new();
+    let mut held = done(lock(&node, contender(0))).unwrap();
+    let mut calls: Vec<_> = (0..WAITERS).map(|_| Box::pin(lock(&node, contender(0)))).collect();
+    assert!(calls.iter_mut().all(|call| poll(call.as_mut()).is_none()));
+    for mut call in calls {
+        assert_eq!(poll(call.as_mut()), None);
+        done(unlock(&node, UnlockRequest { key: held.key })).unwrap();
+        held = poll(call.as_mut()).unwrap().unwrap();
+    }
+    let bytes_read = node.state.lock().unwrap().bytes_read;
+    assert!(bytes_read < 300 * WAITERS, "{bytes_read} bytes");
+}

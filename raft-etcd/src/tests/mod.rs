@@ -9,7 +9,9 @@ use std::pin::{Pin, pin};
 use std::sync::Mutex;
 use std::task::{Context, Poll, Waker};
 
-use raft_core::kv::{Answer, Changes, Command, Keys, Query, QueryAnswer, Request, Response, Store};
+use raft_core::kv::{
+    Answer, Changes, Command, Keys, LockWaiters, Query, QueryAnswer, Request, Response, Store,
+};
 use raft_core::replica::Consistency;
 use raft_core::state_machine::{Committed, StateMachine as _};
 use raft_core::types::{Level, LogIndex};
@@ -23,6 +25,7 @@ use crate::{Backend, Error, MemberIdentity};
 struct SingleNodeBackend {
     level: Level,
     state: Mutex<State>,
+    lock_waiters: Mutex<LockWaiters>,
 }
 
 struct State {
@@ -30,13 +33,16 @@ struct State {
     last: LogIndex,
     /// Whether waiting callers have gone.
     is_canceled: bool,
+    /// The size of the responses to all queries.
+    bytes_read: usize,
 }
 
 impl SingleNodeBackend {
     fn at(level: Level) -> SingleNodeBackend {
         let mut store = Store::new();
         store.level_raised(level);
-        SingleNodeBackend { level, state: Mutex::new(State { store, last: LogIndex(1), is_canceled: false }) }
+        let state = State { store, last: LogIndex(1), is_canceled: false, bytes_read: 0 };
+        SingleNodeBackend { level, state: Mutex::new(state), lock_waiters: Mutex::default() }
     }
 
     fn new() -> SingleNodeBackend {
@@ -88,13 +94,20 @@ impl Backend for SingleNodeBackend {
         u64::MAX - 2 * self.last()
     }
 
+    fn with_lock_waiters<T>(&self, access: impl FnOnce(&mut LockWaiters) -> T) -> T {
+        access(&mut self.lock_waiters.lock().unwrap())
+    }
+
     async fn commit(&self, command: Command) -> Result<(Answer, LogIndex), Error> {
         self.apply(&command.encode()).map(|(result, index)| (Answer::decode(&result), index))
     }
 
     async fn execute(&self, request: Request, _: Consistency) -> Result<Response, Error> {
         let response = if request.is_read() {
-            self.state.lock().unwrap().store.query(&request.encode())
+            let mut state = self.state.lock().unwrap();
+            let response = state.store.query(&request.encode());
+            state.bytes_read += response.len();
+            response
         } else {
             self.apply(&request.encode())?.0
         };

@@ -1,5 +1,6 @@
 //! Tests the async locks and the blocking ones, through clients and nodes.
 
+use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
 
@@ -198,4 +199,39 @@ fn a_blocking_lease_ends_on_drop_and_on_release_all() {
         store.release_all().unwrap();
         assert_eq!((held.wait_lost(CALL), store.lease_info(held.id())), (Ok(true), Ok(None)));
     }
+}
+
+/// The waiters of one client share their knowledge of the queue. Others come between them, and some give up.
+#[test]
+fn many_waiters_of_several_clients_get_the_lock_in_order() {
+    const WAITERS: usize = 90;
+    let (node, config) = start();
+    let runtime = Runtime::new().unwrap();
+    let stores = [node.inner().store(), client::Client::new(config).unwrap().store()];
+    let holder = node.store().lock("l", options()).unwrap();
+    let order = Arc::new(Mutex::new(Vec::new()));
+    let mut waiters = Vec::new();
+    for n in 0..WAITERS {
+        // The second client has a long run of waiters, and then every other one.
+        let store = stores[usize::from((10..50).contains(&n) || n % 2 == 1)].clone();
+        let order = Arc::clone(&order);
+        waiters.push(runtime.spawn(async move {
+            let lock = store.lock("l", options()).await.unwrap();
+            assert_eq!(store.contenders("l").await.unwrap()[0].created.0, lock.token());
+            order.lock().unwrap().push(n);
+            lock.release().await.unwrap();
+        }));
+        wait_for_queue(&node, n + 2);
+    }
+    let stays = |n: &usize| !n.is_multiple_of(7);
+    (0..WAITERS).filter(|n| !stays(n)).for_each(|n| waiters[n].abort());
+    let expected: Vec<usize> = (0..WAITERS).filter(stays).collect();
+    wait_for_queue(&node, expected.len() + 1);
+    let refused = runtime.block_on(stores[1].lock("l", once())).unwrap_err();
+    assert_eq!(refused.code, FailureCode::Conflict);
+    drop(holder);
+    for n in &expected {
+        runtime.block_on(&mut waiters[*n]).unwrap();
+    }
+    assert_eq!(*order.lock().unwrap(), expected);
 }

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
-use raft_core::kv::{self, Answer, Changes, Command, Keys, Request};
+use raft_core::kv::{self, Answer, Changes, Command, Keys, LockWaiters, Request};
 use raft_core::replica::Consistency;
 use raft_core::types::{Level, LogIndex};
 use raft_etcd::{Backend, Error, MemberIdentity};
@@ -29,6 +29,9 @@ pub(crate) enum StoreResponse {
     Changed(Changes),
 }
 
+/// What the calls of one process share about the queues of locks.
+pub(crate) type SharedLockWaiters = Arc<Mutex<LockWaiters>>;
+
 /// A call in progress.
 pub(crate) struct RunningCall {
     future: Pin<Box<dyn Future<Output = Result<Response, Error>> + Send>>,
@@ -47,6 +50,7 @@ struct SimulatedBackend {
     level: Level,
     random: u64,
     slots: Arc<Mutex<RequestSlots>>,
+    lock_waiters: SharedLockWaiters,
 }
 
 #[derive(Default)]
@@ -56,8 +60,8 @@ struct RequestSlots {
 }
 
 impl RunningCall {
-    pub(crate) fn new(call: Call, level: Level, random: u64) -> RunningCall {
-        let port = SimulatedBackend { level, random, slots: Arc::default() };
+    pub(crate) fn new(call: Call, level: Level, random: u64, lock_waiters: SharedLockWaiters) -> RunningCall {
+        let port = SimulatedBackend { level, random, slots: Arc::default(), lock_waiters };
         RunningCall { future: Box::pin(call.run(port.clone())), port }
     }
 
@@ -98,6 +102,10 @@ impl Backend for SimulatedBackend {
 
     fn random(&self) -> u64 {
         self.random
+    }
+
+    fn with_lock_waiters<T>(&self, access: impl FnOnce(&mut LockWaiters) -> T) -> T {
+        access(&mut self.lock_waiters.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
     async fn commit(&self, command: Command) -> Result<(Answer, LogIndex), Error> {

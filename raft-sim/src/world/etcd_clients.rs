@@ -1,5 +1,6 @@
 //! The simulated etcd clients. Each has one call in flight, and a watch stream.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use raft_core::entry::Command;
@@ -12,7 +13,7 @@ use super::World;
 use super::events::SimEvent;
 use super::node::Node;
 use crate::etcd::call::{Call, Response};
-use crate::etcd::call_executor::{CallProgress, RunningCall, StoreRequest, StoreResponse};
+use crate::etcd::call_executor::{CallProgress, RunningCall, SharedLockWaiters, StoreRequest, StoreResponse};
 use crate::etcd::generator::RequestGenerator;
 use crate::etcd::history_check::{self, CallRecord, ExecutedLog};
 use crate::etcd::watcher::Watcher;
@@ -35,6 +36,8 @@ pub(super) struct EtcdClients {
     /// The number of calls still to be made.
     left: u64,
     next_token: u64,
+    /// By server and process.
+    lock_waiters: BTreeMap<Option<(usize, u64)>, SharedLockWaiters>,
 }
 
 #[derive(Default)]
@@ -72,7 +75,14 @@ enum WaitReason {
 impl EtcdClients {
     pub(super) fn new(seed: u64) -> EtcdClients {
         let draw = RequestGenerator::new(SeededRng::stream(seed, "etcd"));
-        EtcdClients { clients: Vec::new(), draw, records: Vec::new(), left: 0, next_token: TOKEN_RANGE.start }
+        EtcdClients {
+            clients: Vec::new(),
+            draw,
+            records: Vec::new(),
+            left: 0,
+            next_token: TOKEN_RANGE.start,
+            lock_waiters: BTreeMap::new(),
+        }
     }
 
     pub(super) fn own(token: Token) -> bool {
@@ -145,11 +155,12 @@ impl World {
             return None;
         };
         let node = &self.nodes[at];
-        let EtcdClients { clients, draw, records, .. } = &mut self.etcd;
+        let EtcdClients { clients, draw, records, lock_waiters, .. } = &mut self.etcd;
         self.counts.etcd_events += clients[client].watcher.turn(&node.memory, draw);
         let call = draw.call();
         let level = node.replica.as_ref().expect("it is up").consensus().level();
-        let running = RunningCall::new(call.clone(), level, draw.rng.next());
+        let lock_waiters = lock_waiters.entry(clients[client].server).or_default().clone();
+        let running = RunningCall::new(call.clone(), level, draw.rng.next(), lock_waiters);
         self.trace.log(self.now, || format!("etcd's client {client} calls {}: {call:?}", node.id));
         let began = self.checks.executed().len();
         let commands = Vec::new();

@@ -9,7 +9,7 @@ use hyper::http::request::Parts;
 use raft_common::network::tls;
 use raft_common::session::NoRandomNumbers;
 use raft_common::system::threads::unblocked;
-use raft_core::kv::{self, Changes, Keys, ListingContent, OperationResult};
+use raft_core::kv::{self, Changes, Keys, ListingContent, LockWaiters, OperationResult};
 use raft_core::types::{Level, LogIndex};
 use raft_etcd::{Backend, Code, Error, MemberIdentity};
 use raft_fork::sync::Mutex;
@@ -359,6 +359,10 @@ impl Backend for Call {
     fn random(&self) -> u64 {
         // The node has got random numbers at its start. If it gets none now, the store refuses a repeated id.
         getrandom::u64().unwrap_or(self.node.handle().process())
+    }
+
+    fn with_lock_waiters<T>(&self, access: impl FnOnce(&mut LockWaiters) -> T) -> T {
+        access(&mut self.service.lock_waiters.lock())
     }
 
     async fn commit(&self, command: kv::Command) -> Result<(kv::Answer, LogIndex), Error> {

@@ -5,6 +5,7 @@ use std::sync::{Arc, OnceLock};
 
 use raft_common::session::Sessions;
 use raft_core::access;
+use raft_core::kv::LockWaiters;
 use raft_etcd::messages::LeaseKeepAliveResponse;
 use raft_etcd::{Error, MemberIdentity};
 use raft_fork::sync::Mutex;
@@ -38,6 +39,7 @@ pub(super) struct Service {
     pub(super) sessions: Sessions,
     /// For each caller with a keep-alive in flight, the leases for the next one.
     pub(super) keep_alives: Mutex<Vec<(Option<access::Caller>, Vec<PendingKeepAlive>)>>,
+    pub(super) lock_waiters: Mutex<LockWaiters>,
     /// The highest revision that this node has given a client.
     pub(super) max_revision_returned: AtomicU64,
     /// The answered calls, by their rows in the table and by their formats.
@@ -57,6 +59,7 @@ impl Service {
             budgets,
             sessions: Sessions::default(),
             keep_alives: Mutex::default(),
+            lock_waiters: Mutex::default(),
             max_revision_returned: AtomicU64::new(0),
             request_metrics: std::array::from_fn(|_| Default::default()),
         }
