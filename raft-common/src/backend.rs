@@ -43,6 +43,12 @@ pub trait Backend: Debug + Send + Sync + 'static {
     /// Sets a key.
     fn set<'a>(&'a self, key: &'a str, value: Value, options: Options) -> Response<'a, Written>;
 
+    /// Sets a key to bytes without Base64, if this backend's transactions use that. It needs cluster version
+    /// 10.
+    fn set_raw<'a>(&'a self, _write: RawWrite<'a>, _options: Options) -> Option<Response<'a, Written>> {
+        None
+    }
+
     /// Deletes a key.
     fn delete<'a>(&'a self, key: &'a str, options: Options) -> Response<'a, Deleted>;
 
@@ -137,6 +143,19 @@ pub trait Backend: Debug + Send + Sync + 'static {
 
     /// Returns the runtime for locks and leases.
     fn background(&self) -> &Spawner;
+}
+
+/// Sets a key to bytes.
+#[derive(Clone, Debug)]
+pub struct RawWrite<'a> {
+    /// The key.
+    pub key: &'a str,
+    /// Its new value.
+    pub data: Bytes,
+    /// After how many milliseconds the key is deleted.
+    pub ttl_ms: Option<u64>,
+    /// The revision at which the key must have changed last.
+    pub if_revision: Option<Revision>,
 }
 
 /// Requests one page of a range.

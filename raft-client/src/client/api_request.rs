@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::time::Duration;
 
 use bytes::Bytes;
-use hyper::header::{CONTENT_LENGTH, CONTENT_TYPE, HeaderMap, HeaderValue};
+use hyper::header::{CONTENT_LENGTH, CONTENT_TYPE, HeaderMap, HeaderValue, IF_MATCH};
 use hyper::{Method, Request};
 use raft_common::api::protocol::frames::{self, CallHead, Step};
 use raft_common::api::protocol::{
@@ -35,6 +35,8 @@ pub(super) struct ApiRequest<'a> {
     pub(super) idempotency: Option<Idempotency<'a>>,
     /// How long the node may hold a long poll. Until then, its silence is no sign of a failure.
     pub(super) hold: Option<Hold>,
+    /// The revision that the written key must have. Only HTTP can carry it.
+    pub(super) if_match: Option<u64>,
 }
 
 /// Whether and why a write can be retried safely.
@@ -100,7 +102,7 @@ impl ApiRequest<'_> {
                 let is_read = ["/api/raw/", "/api/query"].iter().any(|it| self.target.starts_with(it));
                 self.is_transaction() || self.is_long_poll() || (is_read && !self.is_stale_read())
             }
-            Some(Idempotency::Sequenced(_)) => true,
+            Some(Idempotency::Sequenced(_)) => self.if_match.is_none(),
             Some(_) => false,
         };
         is_short && self.target.len() <= MAX_MULTIPLEXED_TARGET && self.body.len() <= MAX_MULTIPLEXED_BODY
@@ -140,6 +142,7 @@ impl ApiRequest<'_> {
             max_timeout_ms: Some(MAX_TIMEOUT_MS),
             idempotency: None,
             hold: None,
+            if_match: None,
         }
     }
 
@@ -182,6 +185,10 @@ impl ApiRequest<'_> {
             headers.insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
             // hyper omits the length of an empty body. The node would then report a missing body.
             headers.insert(CONTENT_LENGTH, self.body.len().into());
+        }
+        if let Some(revision) = self.if_match {
+            let tag = HeaderValue::from_str(&format!("\"{revision}\"")).expect("a number is a valid value");
+            headers.insert(IF_MATCH, tag);
         }
         match self.idempotency {
             None | Some(Idempotency::Idempotent | Idempotency::NotRetryable) => {}

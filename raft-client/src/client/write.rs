@@ -40,17 +40,14 @@ impl Client {
         content_type: &'static str,
         body: Bytes,
     ) -> impl Future<Output = Result<ApiResponse, ClientError>> {
-        self.write_reporting(retry, method, target, content_type, body, None)
+        self.write_reporting(retry, ApiRequest::new(method, target, Some(content_type), body), None)
     }
 
     /// See `Backend::write_json` for `on_timeout`.
     pub(super) async fn write_reporting(
         &self,
         retry: &RetryState,
-        method: Method,
-        target: String,
-        content_type: &'static str,
-        body: Bytes,
+        request: ApiRequest<'static>,
         on_timeout: Option<OnTimeout<'_>>,
     ) -> Result<ApiResponse, ClientError> {
         let endpoints = &self.shared.endpoints;
@@ -59,8 +56,8 @@ impl Client {
                 Some(sequence) => sequence,
                 None => Box::pin(self.await_session(retry)).await?,
             };
-            let request = ApiRequest::new(method.clone(), target.clone(), Some(content_type), body.clone());
-            let request = ApiRequest { idempotency: Some(Idempotency::Sequenced(&sequence)), ..request };
+            let request =
+                ApiRequest { idempotency: Some(Idempotency::Sequenced(&sequence)), ..request.clone() };
             let outcome = match on_timeout {
                 None => endpoints.call(&request, retry).await?,
                 Some(report) => Box::pin(self.await_outcome(&request, retry, report)).await?,

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use raft_common::api::rows::row_or_null;
+use raft_common::backend::RawWrite;
 use raft_common::failure::{Failure, FailureCode};
 use raft_core::kv::{Attach, Operand};
 
@@ -10,7 +12,7 @@ use super::lease::millis;
 use super::txn::lock_lost_failure;
 use super::{
     Compare, Comparison, IntoKeys, IntoValue, LeaseId, Op, OperationResult, Range, Revision, Store, Txn,
-    Written,
+    Value, Written,
 };
 
 /// The conditions and the lease of [`Store::set_with`]. All conditions must hold.
@@ -85,6 +87,30 @@ impl Store {
             }
             _ => Err(unexpected_result()),
         }
+    }
+
+    /// For the bindings: as [`Store::set_with`], but faster for a large value. A client's first call also
+    /// asks for the cluster version.
+    #[doc(hidden)]
+    pub async fn set_large(
+        &self,
+        key: &str,
+        data: Bytes,
+        ttl: Option<Duration>,
+        if_revision: Option<Revision>,
+    ) -> Result<Written, Failure> {
+        let write = RawWrite { key, data: data.clone(), ttl_ms: ttl.map(millis).transpose()?, if_revision };
+        if let Some(request) = self.backend.set_raw(write, self.options)
+            && self.supports_extended().await?
+        {
+            match request.await {
+                // The client's addresses may now lead to an older cluster.
+                Err(failure) if failure.code == FailureCode::BadRequest && !failure.maybe_happened() => {}
+                outcome => return outcome,
+            }
+        }
+        let expected = if_revision.into_iter().map(|revision| Ok(Operand::Revision(revision.0))).collect();
+        self.set_with(key, Value::Bytes(data), SetOptions { ttl, expected, ..SetOptions::default() }).await
     }
 
     /// Atomically adds to an integer, and returns the sum. A missing key counts as 0.

@@ -13,7 +13,7 @@ use raft_common::api::protocol::is_for_operators;
 use raft_common::api::requests::transaction_body;
 use raft_common::api::{Changes, Deleted, Item, Request, Value, WatchRequest, Written};
 use raft_common::backend::{
-    Backend, ChangeSource, OnTimeout, PageRequest, Progress, Response, VersionSource,
+    Backend, ChangeSource, OnTimeout, PageRequest, Progress, RawWrite, Response, VersionSource,
 };
 use raft_common::call::Options;
 use raft_common::failure::FailureReason;
@@ -92,6 +92,17 @@ impl Backend for HttpBackend {
                 client.write(&client.retry_state(), Method::PUT, target, content_type, body).await?;
             Ok(wire::written(&response)?)
         })
+    }
+
+    fn set_raw<'a>(&'a self, write: RawWrite<'a>, options: Options) -> Option<Response<'a, Written>> {
+        Some(Box::pin(async move {
+            let client = self.0.with_options(options)?;
+            let query = write.ttl_ms.map(|ttl_ms| format!("?ttl_ms={ttl_ms}")).unwrap_or_default();
+            let target = wire::key_path("/api/raw/", write.key)? + query.as_str();
+            let request = ApiRequest::new(Method::PUT, target, Some(BYTES), write.data);
+            let request = ApiRequest { if_match: write.if_revision.map(|revision| revision.0), ..request };
+            Ok(wire::written(&client.write_reporting(&client.retry_state(), request, None).await?)?)
+        }))
     }
 
     fn delete<'a>(&'a self, key: &'a str, options: Options) -> Response<'a, Deleted> {
@@ -226,8 +237,8 @@ impl Backend for HttpBackend {
             let client = self.0.with_options(options)?;
             let body = Bytes::copy_from_slice(json.as_bytes());
             let retry = client.retry_state();
-            let target = path.to_owned();
-            let response = client.write_reporting(&retry, Method::POST, target, JSON, body, on_timeout).await;
+            let request = ApiRequest::new(Method::POST, path.to_owned(), Some(JSON), body);
+            let response = client.write_reporting(&retry, request, on_timeout).await;
             Ok(response.map_err(note_missing_endpoint)?.body)
         })
     }

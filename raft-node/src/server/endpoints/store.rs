@@ -51,18 +51,18 @@ pub(super) async fn set(call: &mut RequestContext<'_>) -> Result<Response, Probl
 
 /// `PUT /api/raw/{key}` and `PUT /api/raw?key=`.
 pub(super) async fn raw_put(call: &mut RequestContext<'_>) -> Result<Response, Problem> {
-    let (key, options) = {
+    let (key, ttl_ms, options) = {
         let query = call.query()?;
         let options = write_options(call, &query)?;
-        (call.key(&query)?, options)
+        (call.key(&query)?, query.ttl_ms, options)
     };
     call.check_has_value()?;
     let (body, media, _reservation) = call.body().await?;
     let value = input::parse_raw(body, media, call.api.max_value)?;
-    if input::has_conditions(call.headers()) {
+    if ttl_ms.is_some() || input::has_conditions(call.headers()) {
         let key = Bytes::copy_from_slice(key.as_str().as_bytes());
-        let operation =
-            Operation::Set(Set { key, value: Some(value), lease: Attach::Nothing, previous: false });
+        let lease = ttl_ms.map_or(Attach::Nothing, |ttl_ms| Attach::New { ttl_ms });
+        let operation = Operation::Set(Set { key, value: Some(value), lease, previous: false });
         return Box::pin(write_if(call, ConditionalWrite { conditions: Vec::new(), operation }, options))
             .await;
     }

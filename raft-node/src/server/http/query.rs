@@ -6,10 +6,14 @@ use std::time::Duration;
 use raft_common::api::protocol::percent::{self, Plus};
 use raft_common::api::protocol::{MAX_LONG_TIMEOUT_MS, MAX_TIMEOUT_MS, MAX_WAIT_MS};
 use raft_common::api::value::BytesAs;
+use raft_core::kv::MAX_TTL;
 use raft_core::types::LogIndex;
 
 use super::problem::Problem;
 use crate::node::Consistency;
+
+/// The longest TTL.
+pub(crate) const MAX_TTL_MS: u64 = MAX_TTL.as_millis() as u64;
 
 /// A query parameter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -71,6 +75,8 @@ pub(crate) enum Param {
     Busy,
     /// Whether to look for items that are no jobs.
     Check,
+    /// After how long a key is deleted.
+    TtlMs,
 }
 
 /// The state of a job in a queue.
@@ -117,6 +123,7 @@ impl Param {
             Param::WaitMs => "wait_ms",
             Param::Busy => "busy",
             Param::Check => "check",
+            Param::TtlMs => "ttl_ms",
         }
     }
 }
@@ -184,6 +191,7 @@ pub(crate) struct Query {
     pub(crate) wait_ms: u16,
     pub(crate) busy: bool,
     pub(crate) check: bool,
+    pub(crate) ttl_ms: Option<u64>,
 }
 
 impl Query {
@@ -233,6 +241,7 @@ impl Query {
                 let expected = || bad(param, &value, &format!("a whole number from 0 to {MAX_WAIT_MS}"));
                 self.wait_ms = millis.ok_or_else(expected)?;
             }
+            Param::TtlMs => self.ttl_ms = Some(millis(param, &value, MAX_TTL_MS)?),
             Param::Busy => self.busy = switch(param, &value)?,
             Param::Check => self.check = switch(param, &value)?,
             Param::NodeId => self.node_id = Some(value.into_owned()),
@@ -281,9 +290,12 @@ impl Query {
 }
 
 fn timeout(param: Param, value: &str, max: u64) -> Result<Duration, Problem> {
+    millis(param, value, max).map(Duration::from_millis)
+}
+
+fn millis(param: Param, value: &str, max: u64) -> Result<u64, Problem> {
     let millis = number(value).filter(|ms| (1..=max).contains(ms));
-    let millis = millis.ok_or_else(|| bad(param, value, &format!("a whole number from 1 to {max}")))?;
-    Ok(Duration::from_millis(millis))
+    millis.ok_or_else(|| bad(param, value, &format!("a whole number from 1 to {max}")))
 }
 
 fn switch(param: Param, value: &str) -> Result<bool, Problem> {

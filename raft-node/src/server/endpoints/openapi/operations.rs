@@ -12,7 +12,7 @@ use crate::node::Key;
 use crate::node::access::RequiredAccess;
 use crate::server::endpoints::route::{BYTES, Content, JSON, Route, RouteFlag, RouteHandler, Schemas, refer};
 use crate::server::http::problem::{Code, PROBLEM_JSON};
-use crate::server::http::query::Param;
+use crate::server::http::query::{MAX_TTL_MS, Param};
 
 /// Describes the operation of a route, and adds the schemas that it refers to.
 pub(super) fn describe(route: &Route, schemas: &mut Schemas) -> Operation {
@@ -233,6 +233,7 @@ fn query_parameter(param: Param, is_required: bool) -> Parameter {
         }
         Param::JobId => ("The job's ID.", text()),
         Param::WaitMs => ("How long to wait, in milliseconds.", whole_number(0, MAX_WAIT_MS.into())),
+        Param::TtlMs => ("Deletes the key after this many milliseconds.", whole_number(1, MAX_TTL_MS)),
         Param::Busy => ("`true` lets idle consumers go first, also those at other nodes.", switch()),
         Param::Check => ("`true` looks for an item that is no job, and then returns at once.", switch()),
         Param::After => ("Only keys after this one.", text()),
