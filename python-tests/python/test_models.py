@@ -117,6 +117,24 @@ def test_a_mistyped_dataclass_is_stored_with_one_warning(
     assert sum(why in message for message in caplog.messages) == 1
 
 
+def test_only_the_first_dataclasses_of_a_value_are_read_back(node: RaftNode) -> None:
+    created: list[int] = []
+    kind = make_dataclass("Box", [("point", Point)], namespace={"__post_init__": lambda _: created.append(1)})
+    boxes = [kind(Point(n)) for n in range(100)]
+    for _ in range(2):
+        created.clear()
+        node["boxes"] = boxes
+        assert len(created) == 16
+    assert node["boxes"] == [{"point": {"x": n}} for n in range(100)]
+
+
+@pytest.mark.parametrize("wrap", [lambda it: it, make_dataclass("Box", [("field", Any)])])
+def test_every_pydantic_model_of_a_value_is_read_back(node: RaftNode, wrap: Any) -> None:
+    secret = model(SecretStr, SecretStr("hunter2"))
+    with pytest.raises(BadRequestError, match="asterisks"):
+        node["refused"] = [wrap(type(secret)(field=""))] * 100 + [wrap(secret)]
+
+
 def test_identity_and_private_attributes_are_not_compared(node: RaftNode) -> None:
     class Private(Aliased):
         _cached: int = 0
