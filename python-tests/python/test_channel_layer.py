@@ -93,6 +93,40 @@ def test_any_process_changes_groups_in_order_with_messages(
     asyncio.run(main(RaftChannelLayer(node), RaftChannelLayer(node), random.Random(1)))
 
 
+def test_consumers_that_leave_together_share_a_read_until_it_is_sent(
+    node: RaftNode, may_watch: asyncio.Event
+) -> None:
+    async def slow_read() -> tuple[int, int]:
+        found = await revisions()
+        reads.put_nowait(found)
+        await may_return.wait()
+        return found
+
+    async def main() -> None:
+        *early, late = [await join(layer) for _ in range(20)]
+        with mock.patch.object(layer, "_revisions", slow_read):
+            leaving = [asyncio.create_task(layer.group_discard("group", channel)) for channel in early]
+            await reads.get()
+            leaving.pop(0).cancel()
+            await layer.group_send("group", "before")
+            leaving.append(asyncio.create_task(layer.group_discard("group", late)))
+            may_return.set()
+            await asyncio.gather(*leaving)
+        assert reads.qsize() == 1
+        for channel in (early[1], late):
+            await layer.send(channel, "last")
+        may_watch.set()
+        assert await receive(layer, early[1]) == ["last"]
+        assert await receive(layer, late, 2) == ["before", "last"]
+
+    layer = RaftChannelLayer(node)
+    revisions = layer._revisions
+    reads: asyncio.Queue[tuple[int, int]] = asyncio.Queue()
+    may_return = asyncio.Event()
+    with mock.patch.object(channels, "_DISCARD_TIMEOUT", TIMEOUT):
+        asyncio.run(main())
+
+
 @pytest.mark.full
 @pytest.mark.parametrize("size", [1, 3])
 def test_consumers_leave_all_their_groups_after_one_read_during_an_outage(
@@ -113,7 +147,7 @@ def test_consumers_leave_all_their_groups_after_one_read_during_an_outage(
             node.kill()
         with mock.patch.object(layer, "_revisions", wraps=layer._revisions) as read:
             await asyncio.gather(*(leave(layer, channel) for channel in consumers))
-        assert read.call_count == len(consumers)
+        assert read.call_count == 1
         for node in majority:
             node.start()
         for group in groups:
