@@ -30,6 +30,7 @@ from raft_py import (
     latest,
     replicated,
 )
+from raft_py._objects import remote_objects
 from raft_py.batteries import ReplCounter, ReplDict, ReplList, ReplLockManager, ReplQueue, ReplSet
 from raft_py.database import Database
 from raft_py.deterministic import uuid
@@ -464,3 +465,20 @@ def test_a_method_without_source_code_can_write() -> None:
             print(users.copy())
     """)
     assert done.stdout == "{'ann': 0}\n", done.stderr
+
+
+@pytest.mark.full
+def test_reading_many_values_after_their_keys_warns_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(remote_objects, "_MANY_SINGLE_READS", 10)
+    monkeypatch.setattr(remote_objects, "warn_visibly_once", (warnings := []).append)
+    with (
+        solo(state_machine=(own := ReplDict())) as node,
+        RaftClient([node.address], state_machine=(proxy := ReplDict()), timeout=TIMEOUT),
+    ):
+        own.update(dict.fromkeys(range(9)))
+        assert dict(proxy) == own
+        own.update(dict.fromkeys(range(30)))
+        assert [proxy[key] for key in proxy.copy()] == own.values()
+        assert not warnings
+        assert dict(proxy) == own
+    assert ["copy()" in warning for warning in warnings] == [True]
