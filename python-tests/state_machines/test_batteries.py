@@ -1,11 +1,14 @@
 """The batteries on simulated clusters: all servers return the same results, with or without snapshots."""
 
+import bisect
 import copy
+import gc
 import pickle
 import sys
 import threading
 import time
 from collections.abc import Callable
+from contextlib import ExitStack
 from dataclasses import dataclass
 from random import Random
 from types import SimpleNamespace
@@ -15,6 +18,7 @@ import pytest
 import raft_py
 from raft_harness import eventually
 from raft_py import batteries
+from raft_py._objects.inspection import PAGE_ROWS, read_page
 from raft_py.testing import simulate
 
 VALUES: list[Any] = [
@@ -75,6 +79,49 @@ def _changed(value: Any) -> None:
             _changed(part)
     if isinstance(value, (dict, list, set)):
         value.clear()
+
+
+def test_a_priority_queue_equals_a_sorted_list_and_frees_what_was_taken() -> None:
+    chance = Random(0)
+    queue: Any = batteries.ReplPriorityQueue()
+    expected: list[float] = []
+    for step in range(2000):
+        if chance.random() < (0.7 if step < 1000 else 0.2):
+            item = chance.choice([int, float])(chance.randrange(20))
+            queue.put(item)
+            bisect.insort(expected, item)
+        else:
+            assert repr(queue.get()) == repr(expected.pop(0) if expected else None)
+        assert (queue, len(queue), queue.empty()) == (expected, len(expected), not expected)
+        assert len(queue._data._places) <= 2 * len(expected)
+        if step % 100 == 0:
+            assert repr(queue.snapshot()) == repr(expected)
+            assert len(read_page({"": queue}, [], 0).rows) == min(1 + len(expected), PAGE_ROWS)
+            queue = pickle.loads(pickle.dumps(queue))
+
+
+@pytest.mark.parametrize("is_enabled", [True, False])
+def test_a_large_copy_starts_few_collections_and_no_python_code_finds_them_paused(is_enabled: bool) -> None:
+    class Key:
+        def __hash__(self) -> int:
+            seen.add(gc.isenabled())
+            return 1
+
+    seen: set[bool] = set()
+    users: Any = batteries.ReplDict()
+    users.update({n: {"tags": [n]} for n in range(20_000)})
+    users[Key()] = []
+    collections = gc.get_stats()[0]["collections"]
+    with ExitStack() as stack:
+        stack.callback(gc.enable)
+        stack.callback(sys.setprofile, None)
+        if not is_enabled:
+            gc.disable()
+        seen.clear()
+        sys.setprofile(lambda _frame, event, _: event == "call" and seen.add(gc.isenabled()))
+        assert users.copy() == users._data
+        assert seen == {is_enabled} == {gc.isenabled()}
+    assert gc.get_stats()[0]["collections"] - collections < 20
 
 
 def test_reads_return_copies() -> None:
@@ -216,5 +263,5 @@ def test_a_copy_is_equal_and_shares_nothing(
     for make in (copy.copy, copy.deepcopy):
         other = make(shared)
         assert (other == shared, shared == plain, other != plain) == (True, True, False)
-        other._data.clear()
+        other.get() if kind is batteries.ReplPriorityQueue else other._data.clear()
         assert (other == shared, shared == plain, len({shared, other})) == (False, True, 2)

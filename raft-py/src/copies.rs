@@ -5,13 +5,18 @@ use pyo3::prelude::*;
 use pyo3::types::iter::{BoundDictIterator, BoundListIterator};
 use pyo3::types::{PyBool, PyBytes, PyDict, PyFloat, PyInt, PyList, PyString, PyTuple};
 
-use crate::gil_sharing::GilSharing;
+use crate::collector_pause::CollectorPause;
+use crate::gil_sharing::{GilSharing, VALUES_PER_CHECK};
 use crate::interpreter_exit::call_python;
 
 type Any<'py> = Bound<'py, PyAny>;
 
 /// Python's default recursion limit, which ends the copy of a value that contains itself.
 const MAX_DEPTH: usize = 1000;
+
+/// A large copy pauses the collector, and so keeps the GIL, for nearly that many values. They take less than
+/// Python's switch interval.
+const VALUES_PER_PAUSE: u32 = 16 * VALUES_PER_CHECK;
 
 /// Copies dictionaries, lists and tuples with their content. `copy_other` gets any other mutable value.
 ///
@@ -25,8 +30,18 @@ pub(crate) fn deep_copy<'py>(value: Any<'py>, copy_other: &Any<'py>) -> PyResult
     };
     // Each with the place that its child will take.
     let mut parents = Vec::new();
+    let mut pause = None;
+    let mut values = 0;
     loop {
-        gil.count()?;
+        values = (values + 1) % VALUES_PER_PAUSE;
+        match values {
+            0 => pause = None,
+            VALUES_PER_CHECK => pause = CollectorPause::begin(value.py()),
+            _ => {}
+        }
+        if pause.is_none() {
+            gil.count()?;
+        }
         match current.rest.next() {
             Some((_, item)) if is_scalar(&item) => {}
             Some((place, item)) => match ShallowCopy::of(&item)? {
@@ -36,11 +51,17 @@ pub(crate) fn deep_copy<'py>(value: Any<'py>, copy_other: &Any<'py>) -> PyResult
                     ));
                 }
                 Some(child) => parents.push((std::mem::replace(&mut current, child), place)),
-                None => current.set(place, call_python(copy_other, (&item,))?)?,
+                None => {
+                    pause = None;
+                    current.set(place, call_python(copy_other, (&item,))?)?;
+                }
             },
             None => {
                 let copy = current.finish()?;
                 let Some((parent, place)) = parents.pop() else { return Ok(copy) };
+                if matches!(&place, Place::Key(key) if !is_scalar(key)) {
+                    pause = None; // Its `__hash__` may be Python code.
+                }
                 current = parent;
                 current.set(place, copy)?;
             }

@@ -7,7 +7,7 @@ use pyo3::types::PyDict;
 use crate::interpreter_exit::call_python;
 
 /// That many take about 0.1 ms, which is far below Python's switch interval.
-const VALUES_PER_CHECK: u32 = 1024;
+pub(crate) const VALUES_PER_CHECK: u32 = 1024;
 
 static EMPTY_FUNCTION: PyOnceLock<Py<PyAny>> = PyOnceLock::new();
 

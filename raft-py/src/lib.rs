@@ -9,6 +9,7 @@ mod cli;
 mod client;
 mod cluster;
 mod codec;
+mod collector_pause;
 mod command_batch;
 mod command_guard;
 mod completion_queue;

@@ -20,6 +20,7 @@ from uuid import UUID
 
 from raft_py._errors import BadRequestError
 from raft_py._objects.collections_codec import StateDefaultDict
+from raft_py._objects.sorted_items import SortedItems
 
 PAGE_ROWS = 50
 # The characters of a value within another, of one in a row, and of the one at the path.
@@ -126,6 +127,8 @@ class _Children:
         is_visible = is_battery or is_record or type(value).__module__ in modules
         self.attributes = _attributes(value) if is_visible else {}
         self._items = self.attributes.pop("_data", None) if is_battery else value
+        if type(self._items) is SortedItems:
+            self._items = list(self._items)
         self.base = _base_of(self._items, _CONTAINERS)
         self._item_count: int = self.base.__len__(self._items) if self.base else 0
         self.count = len(self.attributes) + self._item_count
