@@ -10,7 +10,7 @@ use pyo3::types::{PyString, PyTuple, PyType};
 /// the results of later commands on one replica, as by setting the precision of `decimal`.
 pub(crate) fn call_user_code<'py>(
     host: &Bound<'py, PyAny>,
-    name: &str,
+    name: impl IntoPyObject<'py, Target = PyString>,
     arguments: impl IntoPyObject<'py, Target = PyTuple>,
 ) -> PyResult<Bound<'py, PyAny>> {
     static CONTEXT: PyOnceLock<Py<PyType>> = PyOnceLock::new();

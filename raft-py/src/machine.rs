@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use pyo3::exceptions::PyException;
+use pyo3::intern;
 use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyList};
 use raft_fork::sync::Mutex;
@@ -109,10 +110,11 @@ impl Hosted for Machine {
         let (results, unhandled, unencodable) = self.call(|host| {
             let py = host.py();
             let commands = batch.iter().map(|given| (given.index.0, PyBytes::new(py, given.command)));
-            let answers = call_user_code(host, "apply", (PyList::new(py, commands)?,))?;
-            self.health_warning.set(host.getattr("complaint")?.extract()?);
+            let answers = call_user_code(host, intern!(py, "apply"), (PyList::new(py, commands)?,))?;
+            self.health_warning.set(host.getattr(intern!(py, "complaint"))?.extract()?);
             let results = answers.try_iter()?.map(|answer| bytes(&answer?)).collect::<PyResult<_>>()?;
-            Ok((results, host.getattr("unhandled")?.extract()?, host.getattr("unencodable")?.extract()?))
+            let unhandled = host.getattr(intern!(py, "unhandled"))?.extract()?;
+            Ok((results, unhandled, host.getattr(intern!(py, "unencodable"))?.extract()?))
         })?;
         self.unhandled = unhandled;
         *self.unencodable.lock() = unencodable;

@@ -3,6 +3,7 @@
 use std::hash::BuildHasher as _;
 
 use pyo3::exceptions::PyValueError;
+use pyo3::intern;
 use pyo3::prelude::*;
 use pyo3::types::{PyBool, PyBytes, PyDict, PyFloat, PyInt, PyList, PyString};
 use rustc_hash::FxBuildHasher;
@@ -48,6 +49,20 @@ pub(crate) fn decode<'py>(data: &[u8], read_tagged: &Any<'py>, is_state: bool) -
 
 fn not_json() -> PyErr {
     DecodeError::new_err("it is not JSON in UTF-8")
+}
+
+/// Returns the name of a field that most calls have. An interned string needs no allocation or hashing, and
+/// lookups find it by its address.
+fn call_field<'py>(py: Python<'py>, name: &str) -> Option<&'py Bound<'py, PyString>> {
+    Some(match name {
+        "call" => intern!(py, "call"),
+        "args" => intern!(py, "args"),
+        "on" => intern!(py, "on"),
+        "strict" => intern!(py, "strict"),
+        "stamp" => intern!(py, "stamp"),
+        "wait" => intern!(py, "wait"),
+        _ => return None,
+    })
 }
 
 enum OpenContainer<'py> {
@@ -228,7 +243,7 @@ impl<'a, 'py> Decoder<'a, 'py> {
     fn cached(&mut self, name: &'a str) -> Any<'py> {
         let new = || PyString::new(self.py, name).into_any();
         if self.names.is_empty() {
-            return new();
+            return call_field(self.py, name).map_or_else(new, |text| text.clone().into_any());
         }
         match &mut self.names[FxBuildHasher.hash_one(name) as usize % CACHED_NAMES] {
             Some((known, text)) if *known == name => text.clone(),

@@ -13,7 +13,7 @@ FOLD_LEVEL = 9
 """The cluster version from which values keep their `fold`."""
 _SUFFIX = " fold=1"
 ENCODED_FOLD = b' fold=1"}'
-"""Every encoding with a `fold` contains this."""
+"""Every encoding with a `fold` contains this. Use `find`: `in` first raises and catches a TypeError."""
 # Within a JSON string, quotes are escaped. A dictionary with such a key alone is encoded as `$dict`.
 _ENCODED_VALUE = re.compile(rb'({"\$(?:datetime|time)":"[^"]*) fold=1"}')
 
