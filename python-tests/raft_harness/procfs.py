@@ -63,4 +63,4 @@ def open_descriptors() -> int:
 def memory_bytes(pid: int) -> dict[str, int]:
     """The memory fields of proc_pid_status(5), such as VmRSS and VmHWM. Empty for a zombie."""
     fields = (line.split() for line in Path(f"/proc/{pid}/status").read_text().splitlines())
-    return {name.rstrip(":"): int(rest[0]) << 10 for name, *rest in fields if name.startswith("Vm")}
+    return {name.rstrip(":"): int(rest[0]) << 10 for name, *rest in fields if name.startswith(("Vm", "Rss"))}

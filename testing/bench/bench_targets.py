@@ -132,7 +132,8 @@ class EmbeddedServer(Server):
     # New nodes first fill their log and history, with memory that the system has to clear.
     warmup = 3
 
-    def __init__(self, library: str, note: str) -> None:
+    def __init__(self, library: str, note: str, **settings: int) -> None:
+        self.settings = settings
         self.generator = f"raft-bench-{library}"
         self.note = f"{library}: three nodes in one process, nothing on disk; {note}"
         load_generator(self.generator)  # Fail early if it is missing.
@@ -149,6 +150,7 @@ class EmbeddedServer(Server):
             keys=options.keys,
             warmup=self.warmup,
             **rate,
+            **self.settings,
         )
 
 
@@ -234,8 +236,8 @@ def start_objects(library: str) -> Callable[[Path, int, ExitStack], Server]:
     return start
 
 
-def start_embedded(library: str, note: str) -> Callable[[Path, int, ExitStack], Server]:
-    return lambda _directory, _size, _stack: EmbeddedServer(library, note)
+def start_embedded(library: str, note: str, **settings: int) -> Callable[[Path, int, ExitStack], Server]:
+    return lambda _directory, _size, _stack: EmbeddedServer(library, note, **settings)
 
 
 @dataclass(frozen=True)
@@ -262,6 +264,10 @@ TARGETS = {
     "raft_grpc": Target(start_raft_as_etcd, shares=True),
     "embedded": Target(
         start_embedded("embedded", "each node has a thread"),
+        shares=True,
+    ),
+    "recorded": Target(
+        start_embedded("embedded", "each node has a thread, and records", record_mib=64),
         shares=True,
     ),
     "openraft": Target(

@@ -152,6 +152,11 @@ def memory(node: Node | Process) -> tuple[int, int]:
     return fields["VmRSS"], fields["VmHWM"]
 
 
+def anonymous_memory(process: Process) -> int:
+    """Returns the resident memory without mapped files, such as the program, which the kernel can evict."""
+    return memory_bytes(process.pid)["RssAnon"]
+
+
 def reset_peak_memory(node: Node | Process) -> None:
     """Resets VmHWM (proc(5), clear_refs)."""
     (_proc_directory(node) / "clear_refs").write_text("5")

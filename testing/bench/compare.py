@@ -13,6 +13,7 @@ all nodes for one operation, "client µs" that of the load generator, with the n
   grpc       etcd over gRPC; all calls share a connection to the leader, like client
   raft_grpc  raft-server with the same client
   embedded   three nodes of raft-node in the process that calls them; nothing on disk
+  recorded   the same with the recorder, which is on by default
   openraft   the same with the library openraft
   tls        raft-server with TLS
   python     a dictionary in Python that is a state machine; needs raft_py
@@ -73,13 +74,13 @@ def arguments() -> argparse.Namespace:
         parser.error(f"{', '.join(unknown)}: the operations are put, get and txn")
     if "bare" in options.targets and (options.operations, options.connections) != ("put", [1]):
         parser.error("bare has only --operations put --connections 1")
-    within = set(options.targets) & {"embedded", "openraft"}
+    within = set(options.targets) & {"embedded", "recorded", "openraft"}
     if "txn" in options.operations and (
         within or set(options.targets) & {"client", "http2", "grpc", "raft_grpc", "python"}
     ):
-        parser.error("client, http2, grpc, raft_grpc, embedded, openraft and python have only put and get")
+        parser.error("client, http2, grpc, raft_grpc, python and nodes in one process have only put and get")
     if within and options.nodes != [3]:
-        parser.error("embedded and openraft always have 3 nodes")
+        parser.error("embedded, recorded and openraft always have 3 nodes")
     return options
 
 

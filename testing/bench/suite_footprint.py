@@ -55,13 +55,19 @@ async def hit_counters(node: Node, hits: int) -> None:
         await asyncio.gather(*map(send, range(CONCURRENT_HITS)))
 
 
+def record_memory(run: Run, pid: int, system: str) -> None:
+    found = memory_bytes(pid)
+    run.record("peak", found["VmHWM"] / MIB, system)
+    run.record("anonymous", found["RssAnon"] / MIB, system)
+
+
 def measure_counters(run: Run) -> None:
     from redis import Redis
 
     hits = run.scaled(HITS)
     with single_node(run, OURS) as (node, pid):
         asyncio.run(hit_counters(node, hits))
-        run.record("peak", memory_bytes(pid)["VmHWM"] / MIB, OURS)
+        record_memory(run, pid, OURS)
         assert sum(node.store().values()) == hits, "the counters lack hits"
     with redis_server(run.directory) as (port, pid), Redis("127.0.0.1", port) as redis:
         for batch in batches(hits):
@@ -69,7 +75,7 @@ def measure_counters(run: Run) -> None:
             for name in map(counter_name, batch):
                 pipeline.incr(name).expire(name, DAY, nx=True)
             pipeline.execute()
-        run.record("peak", memory_bytes(pid)["VmHWM"] / MIB, REDIS)
+        record_memory(run, pid, REDIS)
 
 
 def our_growth(run: Run, count: int, ttl: int | None) -> int:
@@ -104,7 +110,10 @@ def measure_keys(run: Run) -> None:
         run.record(metric, redis_growth(run, count, ttl) / count, REDIS)
 
 
-COUNTER_ROWS = [Row("peak", f"Peak memory with {COUNTERS:,} counters, after {HITS:,} hits", "MiB")]
+COUNTER_ROWS = [
+    Row("peak", f"Peak memory with {COUNTERS:,} counters, after {HITS:,} hits", "MiB"),
+    Row("anonymous", "… anonymous memory at the end", "MiB"),
+]
 KEY_ROWS = [
     Row("plain", f"Memory for each of {KEYS:,} keys", "bytes"),
     Row("with a TTL", "… with a TTL", "bytes"),

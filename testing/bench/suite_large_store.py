@@ -9,7 +9,7 @@ from contextlib import closing
 from dataclasses import dataclass
 from functools import partial
 
-from bench_tools import bytes_written, memory, quantile, run_load
+from bench_tools import anonymous_memory, bytes_written, memory, quantile, run_load
 from raft_harness import Unreachable, WaitTimeout, eventually
 from raft_harness.etcd_api import encode, get, put
 from suite_client import ALL_KEYS, Client, key, put_keys, send_all
@@ -211,7 +211,9 @@ def measure_request(store: Store, request: Request) -> float | str:
 def measure(run: Run) -> None:
     with deploy(run) as cluster:
         old_revision = fill(run, cluster)
-        run.record("memory", max(memory(process)[0] for process in cluster.processes) / MIB)
+        largest = max(cluster.processes, key=memory)
+        run.record("memory", memory(largest)[0] / MIB)
+        run.record("anonymous", anonymous_memory(largest) / MIB)
         first_term = cluster.term()
         for request in REQUESTS:
             if run.system == OURS or request.counterpart is None:
@@ -229,6 +231,7 @@ ROWS = [
     Row("leases written", "300,000 leases, 30 MB of puts: written by a node", "MiB"),
     Row("leases elections", "… elections"),
     Row("memory", "1,000,000 keys, 500,000 leases: memory of a node", "MiB"),
+    Row("anonymous", "… of that anonymous", "MiB"),
     Row("elections", "… elections during all requests below"),
     *(Row(one.label, f"… write p99 beside {one.label}", "ms", one.counterpart) for one in REQUESTS),
 ]

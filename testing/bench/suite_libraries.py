@@ -78,4 +78,5 @@ WORKLOADS = [
         "multiplexing", measure_multiplexing, MULTIPLEXING_ROWS, 70, baseline=HTTP2, needs=CLIENT_NEEDS
     ),
     requests("openraft", ("embedded", "openraft"), [64], OPENRAFT_NEEDS, baseline="openraft"),
+    requests("openraft-recorded", ("recorded", "openraft"), [64], OPENRAFT_NEEDS, baseline="openraft"),
 ]

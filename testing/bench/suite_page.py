@@ -28,7 +28,7 @@ SECTIONS = {
     "resources": ("idle", "large-range", "restart"),
     "footprint": ("counter-memory", "key-memory"),
     "large-store": ("large-store",),
-    "openraft": ("openraft",),
+    "openraft": ("openraft", "openraft-recorded"),
     "multiplexing": ("multiplexing",),
     "breadth": ("breadth",),
 }
@@ -51,9 +51,10 @@ LABELS = {
     "failover-kill": {"median": "Failover after `kill -9` of the leader"},
     "failover-pause": {"median": "Failover after the leader hangs, default timeouts"},
     "failover-pause-equal": {"median": "… with equal election timeouts"},
-    "idle": {"memory": "Memory of an idle node"},
+    "idle": {"memory": "Memory of an idle node", "anonymous": "… of that anonymous"},
     "large-store": {
         "memory": "Memory with 1,000,000 keys and 500,000 leases",
+        "anonymous": "… of that anonymous",
         "a range of all keys": "… write p99 during a read of all keys",
         "a list of all leases": "… write p99 during a list of all leases",
         "a backup": "… write p99 during a backup",
@@ -63,6 +64,10 @@ LABELS = {
     "openraft": {
         "put 64": "Writes of embedded nodes without disks, 64 in flight",
         "get 64": "Linearizable reads, 64 in flight",
+    },
+    "openraft-recorded": {
+        "put 64": "With the recorder, which is the default: writes",
+        "get 64": "… reads",
     },
     "single-write": {"median": "Median latency of one durable write"},
     "lock": {"median": "Uncontended lock and release in Python"},

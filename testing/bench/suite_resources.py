@@ -12,7 +12,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, suppress
 from functools import partial
 
-from bench_tools import bytes_written, memory, reset_peak_memory
+from bench_tools import anonymous_memory, bytes_written, memory, reset_peak_memory
 from raft_harness import Process, Unreachable
 from raft_harness.etcd_api import b64, encode, put
 from suite_client import ALL_KEYS, Client, key, put_keys, put_values, send_all
@@ -201,7 +201,9 @@ def measure_idle(run: Run) -> None:
         before = sum(map(bytes_written, cluster.processes))
         time.sleep(15 * run.scale)
         run.record("written", sum(map(bytes_written, cluster.processes)) - before)
-        run.record("memory", max(memory(process)[0] for process in cluster.processes) / MIB)
+        largest = max(cluster.processes, key=memory)
+        run.record("memory", memory(largest)[0] / MIB)
+        run.record("anonymous", anonymous_memory(largest) / MIB)
 
 
 MEMORY_ROWS = [Row(name, f"Memory growth: {name}", "MiB") for name in MEMORY_LOADS]
@@ -221,6 +223,7 @@ RESTART_ROWS = [
 IDLE_ROWS = [
     Row("written", "Idle cluster: written in 15 s", "bytes"),
     Row("memory", "… memory of a node", "MiB"),
+    Row("anonymous", "… of that anonymous", "MiB"),
 ]
 
 WORKLOADS = [

@@ -33,6 +33,29 @@ class Users:
         self.users.extend(users)
 
 
+@dataclass
+class Team:
+    name: str
+    members: list[User]
+
+
+class Company:
+    """Its snapshots need a graph: each user refers to its team, in an attribute that is not declared."""
+
+    def __init__(self) -> None:
+        self.teams: list[Team] = []
+        self.users: dict[str, User] = {}
+
+    @replicated
+    def add(self, users: list[User]) -> None:
+        for first in range(0, len(users), 20):
+            team = Team(f"team {len(self.teams)}", users[first : first + 20])
+            self.teams.append(team)
+            for user in team.members:
+                user.team = team
+                self.users[user.name] = user
+
+
 class Rows(Database):
     tables = SCHEMA
 

@@ -3,6 +3,7 @@
 Each setup imports its framework, so that the other rows do not need it.
 """
 
+import asyncio
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from functools import partial
@@ -209,10 +210,13 @@ async def send(subject: Any, _count: int) -> int:
     return received
 
 
-async def group_discard(subject: Any, _count: int) -> Any:
+async def group_discard(subject: Any, _count: int, is_concurrent: bool = False) -> Any:
     layer, channels = subject
-    for channel in channels:
-        await layer.group_discard("group", channel)
+    if is_concurrent:
+        await asyncio.gather(*(layer.group_discard("group", channel) for channel in channels))
+    else:
+        for channel in channels:
+            await layer.group_discard("group", channel)
 
     async def left() -> int:
         await layer.group_send("group", {"left": 0})
@@ -282,4 +286,5 @@ ROWS = [
     layers(True).both("10 × group_send", CHANNELS, group_send),
     layers(True).both("100 × send", CHANNELS, send, count=100),
     layers(True).both("group_discard", CHANNELS, group_discard),
+    layers(True).both("concurrent group_discard", CHANNELS, partial(group_discard, is_concurrent=True)),
 ]

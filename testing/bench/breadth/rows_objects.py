@@ -14,7 +14,7 @@ from raft_harness import eventually
 from raft_py import Batch, latest
 from raft_py.batteries import ReplDict, ReplList, ReplPriorityQueue, ReplSet
 
-from breadth.classes import INSERT, SCHEMA, Rows, User, Users
+from breadth.classes import INSERT, SCHEMA, Company, Rows, User, Users
 from breadth.model import Call, Setup, Size, Table, chunks
 from breadth.rows_store import VALUE, record, sqlite
 from breadth.trial import Trial, embedded_node
@@ -184,6 +184,10 @@ def pickled_users(trial: Trial) -> bytes:
     return pickle.dumps([user for part in users(trial.size) for user in part])
 
 
+def pickled_company(trial: Trial) -> bytes:
+    return pickle.dumps(with_graph.theirs(trial).it)
+
+
 def database(is_filled: bool = True, method: str = "insert") -> Table:
     ours = subject(partial(shared, Rows), table_rows, method, is_filled)
     theirs = subject(lambda t: SimpleNamespace(it=PlainRows(t), trial=t), table_rows, method, is_filled)
@@ -213,6 +217,12 @@ dict_proxy = proxied(full_dict, ReplDict, dicts, "update")
 with_users = Table(
     "embedded", subject(partial(shared, Users), users, "add"), "pickle", subject(plain(list), users, "extend")
 )
+with_graph = Table(
+    "embedded",
+    subject(partial(shared, Company), users, "add"),
+    "pickle",
+    subject(plain(Company), users, "add"),
+)
 filled = database()
 reading = replace(filled, reads=True)
 
@@ -231,6 +241,10 @@ ROWS = [
     with_users.row("snapshot of dataclasses", ITEMS, snapshot, lambda s, n: min(n, len(pickle.dumps(s.it)))),
     replace(with_users, ours=stopped(with_users.ours), theirs=pickled_users).row(
         "restart with dataclasses", ITEMS, lambda s, _: restart(s).users, lambda data, _: pickle.loads(data)
+    ),
+    with_graph.row("snapshot with a graph", ITEMS, snapshot, lambda s, n: min(n, len(pickle.dumps(s.it)))),
+    replace(with_graph, ours=stopped(with_graph.ours), theirs=pickled_company).row(
+        "restart with a graph", ITEMS, lambda s, _: restart(s).users, lambda data, _: pickle.loads(data).users
     ),
     dict_proxy.row(
         "ReplDict.items", ITEMS, lambda s, _: s.it.items(), lambda s, _: pickled(list(s.it.items()))

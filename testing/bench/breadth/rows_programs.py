@@ -14,6 +14,7 @@ from redis_servers import REDIS
 
 from breadth.model import Call, Case, Setup, Size, Table
 from breadth.rows_cli import Shell, counting, redis_cli, redis_set, reporting, with_input
+from breadth.rows_recipes import WAITERS
 from breadth.rows_store import (
     CALLS,
     KEYS,
@@ -42,7 +43,7 @@ def c_program(trial: Trial) -> Path:
         raise NotInBuildError
     (trial.directory / "libraft.so.1").symlink_to(library)
     program = trial.directory / "store"
-    options = ["-O2", f"-I{REPOSITORY / 'include'}", f"-Wl,-rpath,{trial.directory}"]
+    options = ["-O2", "-pthread", f"-I{REPOSITORY / 'include'}", f"-Wl,-rpath,{trial.directory}"]
     subprocess.run(["cc", *options, HERE / "store.c", library, "-o", program], check=True)
     return program
 
@@ -84,6 +85,8 @@ def native_rows(language: str, build: Callable[[Trial], Path]) -> list[Case]:
         full.row("list with values", KEYS, operation("list")),
         full.row("watch catch-up", KEYS, operation("watch")),
         lines.row("lock and release", Size(30, "calls"), operation("lock")),
+        lines.row("lock with many waiters", WAITERS, operation("waiters")),
+        node.row("lock with many waiters", WAITERS, operation("waiters")),
         node.row("set", CALLS, operation("set"), partial(sqlite_insert, per_commit=1)),
         full_node.row("get", CALLS, operation("get"), sqlite_gets),
         node.row("txn of sets", KEYS, operation("txn"), sqlite_insert),

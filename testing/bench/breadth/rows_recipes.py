@@ -27,6 +27,7 @@ from breadth.rows_store import CALLS, VALUE, add_to_stream, connect, names
 from breadth.trial import Trial
 
 THREADS, JOBS = Size(10, "threads"), Size(100, "jobs")
+WAITERS = Size(200, "waiters")
 CYCLES = 100
 
 
@@ -63,6 +64,19 @@ def three_turns(make: Callable[[], Any], threads: int) -> int:
 
     with ThreadPoolExecutor(threads) as pool:
         return sum(pool.map(work, [make() for _ in range(threads)]))
+
+
+def many_waiters(client: Any, count: int) -> int:
+    """Holds a lock until that many threads wait for it. Each then takes it once."""
+
+    def take() -> bool:
+        with Lock(client, "lock", ttl=60):
+            return True
+
+    with ThreadPoolExecutor(count) as pool, Lock(client, "lock", ttl=60):
+        turns = [pool.submit(take) for _ in range(count)]
+        time.sleep(1)
+    return sum(turn.result() for turn in turns)
 
 
 def campaigns(client: Any, count: int) -> set[int]:
@@ -198,6 +212,7 @@ ROWS = [
     python.row(
         "Semaphore(5), 3 turns each", THREADS, lambda c, n: three_turns(lambda: Semaphore(c, "s", 5), n)
     ),
+    python.row("lock with many waiters", WAITERS, many_waiters),
     python.row("Election, campaign and resign", Size(30, "calls"), campaigns),
     python.row(
         "Counter.add",

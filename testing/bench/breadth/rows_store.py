@@ -348,9 +348,9 @@ ROWS = [
     *store_rows("Python", empty.ours, lambda t: t.redis),
     full.row("keys", KEYS, lambda c, _: c.keys(PREFIX), scan),
     full.row(
-        "first of items",
+        "items with limit=1",
         KEYS,
-        lambda c, _: [next(iter(c.items(PREFIX)))],
+        lambda c, _: list(c.items(PREFIX, limit=1)),
         lambda r, _: [r.get(next(r.scan_iter(f"{PREFIX}*")))],
         count=1,
     ),

@@ -2,13 +2,15 @@
  * The program of the C rows: `store ADDRESS` is a client, and `store PORT DIRECTORY` embeds a node.
  * It reads lines of an operation and a size, and responds to each with a count.
  */
+#include <pthread.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <unistd.h>
 
 #include <raft.h>
 
-enum { TIMEOUT_MS = 60000, PER_TXN = 1000 };
+enum { TIMEOUT_MS = 60000, LOCK_TTL_MS = 60000, PER_TXN = 1000 };
 
 static raft_client *client;
 static char value[100];
@@ -90,21 +92,56 @@ static size_t watch(size_t done, size_t size)
     return done;
 }
 
+static raft_lock *acquire(void)
+{
+    raft_lock *held;
+    check(raft_client_lock(client, "lock", LOCK_TTL_MS, TIMEOUT_MS, &held));
+    return held;
+}
+
+static void release(raft_lock *held)
+{
+    check(raft_lock_release(held, TIMEOUT_MS));
+    raft_lock_free(held);
+}
+
 static size_t lock(size_t done, size_t size)
 {
     (void)done;
     (void)size;
-    raft_lock *held;
-    check(raft_client_lock(client, "lock", 10000, TIMEOUT_MS, &held));
-    check(raft_lock_release(held, TIMEOUT_MS));
-    raft_lock_free(held);
+    release(acquire());
     return 1;
+}
+
+static void *take_turn(void *unused)
+{
+    release(acquire());
+    return unused;
+}
+
+/* Holds the lock until that many threads wait for it. Each then takes it once. */
+static size_t waiters(size_t done, size_t size)
+{
+    pthread_t threads[size];
+    raft_lock *first = acquire();
+    for (size_t n = 0; n < size; n++) {
+        if (pthread_create(&threads[n], NULL, take_turn, NULL) != 0) {
+            fprintf(stderr, "cannot start %zu threads\n", size);
+            exit(EXIT_FAILURE);
+        }
+    }
+    sleep(1);
+    release(first);
+    while (done < size)
+        pthread_join(threads[done++], NULL);
+    return done;
 }
 
 static const struct {
     const char *name;
     size_t (*step)(size_t done, size_t size);
-} OPERATIONS[] = {{"set", set}, {"get", get}, {"txn", txn}, {"list", list}, {"watch", watch}, {"lock", lock}};
+} OPERATIONS[] = {{"set", set}, {"get", get}, {"txn", txn}, {"list", list}, {"watch", watch}, {"lock", lock},
+                  {"waiters", waiters}};
 
 static void connect_to(const char *address)
 {

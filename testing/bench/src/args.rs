@@ -51,6 +51,7 @@ put|get [options]
 Starts three nodes in this process, and puts load on the leader.
 
   --in-flight N        N calls in flight (64)
+  --record-mib N       this setting of our nodes (0)
 
 --rate, --seconds, --warmup, --value-bytes, --values, --keys, --timeout and --max-ops are as in raft-bench.";
 
@@ -160,6 +161,7 @@ pub struct Args {
     pub watches: Option<u64>,
     pub first_key: u64,
     pub leases: u64,
+    pub record_mib: usize,
     /// The file with the CA certificate. `None` without TLS.
     pub authority: Option<PathBuf>,
     /// `None` without TLS.
@@ -229,6 +231,7 @@ impl Args {
             watches: None,
             first_key: 0,
             leases: 0,
+            record_mib: 0,
             authority: None,
             tls: None,
         };
@@ -262,6 +265,7 @@ impl Args {
             "--watches" => self.watches = Some(within(name, read(name, value)?, 0, 1_000_000)?),
             "--first-key" => self.first_key = within(name, read(name, value)?, 0, 10_000_000)?,
             "--leases" => self.leases = within(name, read(name, value)?, 0, 1_000_000)?,
+            "--record-mib" => self.record_mib = read(name, value)?,
             "--tls-ca" => {
                 self.authority = Some(value.into());
                 self.tls = Some(trust(value).map_err(|error| format!("{name} {value}: {error}"))?);

@@ -10,16 +10,19 @@ use raft_bench::args::{Args, Operation};
 use raft_bench::load::{self, Caller};
 use raft_bench::program_with_nodes;
 use raft_bench::values::{ValueGenerator, key};
-use raft_node::NodeBuilder;
 use raft_node::machine::Machine;
 use raft_node::store::{Store, Value};
+use raft_node::{Config, NodeBuilder};
 
 fn main() -> ExitCode {
     program_with_nodes("raft-bench-embedded", run)
 }
 
 async fn run(args: Args) -> Result<serde_json::Value, String> {
-    let start = |config| NodeBuilder::new(config).start(Machine::store());
+    let start = |mut config: Config| {
+        config.record_mib = args.record_mib;
+        NodeBuilder::new(config).start(Machine::store())
+    };
     let nodes = nodes::start(start).await.map_err(|error| error.to_string())?;
     let leader = nodes::leader(&nodes).await;
     load::run(&args, |operation, n| NodeCaller {

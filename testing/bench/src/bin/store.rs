@@ -12,6 +12,7 @@ use raft_node::lock::LockOptions;
 use raft_node::machine::Machine;
 use raft_node::store::{Op, Store, Txn, prefix};
 use raft_node::{Config, NodeBuilder};
+use tokio::task::JoinSet;
 
 const VALUE: &[u8] = &[b'v'; 100];
 const PER_TXN: usize = 1000;
@@ -73,6 +74,21 @@ async fn step(store: &Store, operation: &str, done: usize, size: usize) -> Resul
             store.lock("lock", LockOptions::default()).await?.release().await?;
             Ok(1)
         }
+        "waiters" => many_waiters(store, size).await,
         _ => Err(format!("unknown operation {operation}").into()),
     }
+}
+
+/// Holds a lock until that many tasks wait for it. Each then takes it once.
+async fn many_waiters(store: &Store, count: usize) -> Result<usize, Box<dyn Error>> {
+    let options = || LockOptions::default().ttl(Duration::from_mins(1));
+    let first = store.lock("lock", options()).await?;
+    let mut turns = JoinSet::new();
+    for _ in 0..count {
+        let store = store.clone();
+        turns.spawn(async move { store.lock("lock", options()).await?.release().await });
+    }
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    first.release().await?;
+    Ok(turns.join_all().await.into_iter().collect::<Result<Vec<_>, _>>()?.len())
 }

@@ -11,8 +11,8 @@ use tokio::time::sleep;
 
 const PAUSE: Duration = Duration::from_millis(10);
 
-/// Starts the nodes with `start`, and waits until all are ready. They do not record, because state machines
-/// of your own are not recorded either.
+/// Starts the nodes with `start`, and waits until all are ready. Unless `start` enables it, they do not
+/// record, because state machines of your own are not recorded either.
 ///
 /// # Errors
 /// If a node does not start.
