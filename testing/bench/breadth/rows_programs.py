@@ -14,7 +14,6 @@ from redis_servers import REDIS
 
 from breadth.model import Call, Case, Setup, Size, Table
 from breadth.rows_cli import Shell, counting, redis_cli, redis_set, reporting, with_input
-from breadth.rows_recipes import WAITERS
 from breadth.rows_store import (
     CALLS,
     KEYS,
@@ -28,6 +27,7 @@ from breadth.rows_store import (
 from breadth.trial import NotInBuildError, Program, Trial
 
 HERE = Path(__file__).parent
+WAITERS = Size(200, "waiters")
 
 
 def rust_program(_trial: Trial) -> Path:

@@ -27,7 +27,6 @@ from breadth.rows_store import CALLS, VALUE, add_to_stream, connect, names
 from breadth.trial import Trial
 
 THREADS, JOBS = Size(10, "threads"), Size(100, "jobs")
-WAITERS = Size(200, "waiters")
 CYCLES = 100
 
 
@@ -212,7 +211,7 @@ ROWS = [
     python.row(
         "Semaphore(5), 3 turns each", THREADS, lambda c, n: three_turns(lambda: Semaphore(c, "s", 5), n)
     ),
-    python.row("lock with many waiters", WAITERS, many_waiters),
+    python.row("lock with many waiters", Size(50, "threads"), many_waiters),
     python.row("Election, campaign and resign", Size(30, "calls"), campaigns),
     python.row(
         "Counter.add",
