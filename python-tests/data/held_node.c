@@ -266,6 +266,12 @@ static raft_status call_query(call *c) {
     return take_value(c, status, result);
 }
 
+static raft_status call_changes(call *c) {
+    uint64_t revision;
+    raft_status status = note(c, raft_client_changes(client, c->first, UINT64_MAX, 0, 0, &revision));
+    return status == RAFT_OK ? note(c, raft_client_changes(client, c->first, revision, 10, 0, &revision)) : status;
+}
+
 static raft_status call_set(call *c) { return note(c, raft_client_set_text(client, c->first, "1", 0, NULL)); }
 
 static raft_status call_list(call *c) {
@@ -344,6 +350,7 @@ static const struct {
     {"propose_async", call_propose_async},
     {"queue_propose", call_queue_propose},
     {"query", call_query},
+    {"changes", call_changes},
     {"set", call_set},
     {"list", call_list},
     {"watch", call_watch},

@@ -170,6 +170,7 @@ C = {
     "stale_query": c_read("query", "notes", "stale"),
     "query_on_disk": c_read("query", "rows"),
     "stale_query_on_disk": c_read("query", "rows", "stale"),
+    "changes": Operation(NOTES | READS, lambda node, _: node.call("changes", "notes"), requests=2),
     "set": Operation(
         WRITES,
         lambda node, tag: node.call("set", tag),
@@ -263,6 +264,7 @@ HTTP = {
     "stale_query": http_read("notes", "stale"),
     "query_on_disk": http_read("rows"),
     "stale_query_on_disk": http_read("rows", "stale"),
+    "changes": http_get(NOTES | READS, "/api/changes?on=notes"),
     "set": Operation(WRITES, lambda node, tag: node.put(tag), "store", lambda node: node.tags("store")),
     "keys": http_read("store"),
     "stale_keys": http_read("store", "stale"),
