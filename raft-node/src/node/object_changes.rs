@@ -59,10 +59,11 @@ impl AuthorizedNode {
             object.until_changed_after(after).await;
             true
         };
+        let changed = within(wait, self.node.until_changed(object.name(), changed));
         tokio::select! {
             biased;
             error = watcher.ended() => Err(error),
-            changed = within(wait, self.node.until_changed(object.name(), changed)) => changed.unwrap_or(Ok(())),
+            changed = changed => changed.unwrap_or(Ok(())),
             () = until_client_gone() => Ok(()),
         }
     }
