@@ -10,7 +10,7 @@ from raft_harness.browser import NARROW, TIMEOUT_MS, WIDE
 from raft_harness.browser_fixtures import MakeDashboardServer, OpenDashboard
 from raft_harness.incident_diagram import assert_accessible, assert_fits
 from raft_harness.job_queues import fail_celery_task, fail_job, failed_numbers
-from raft_py import QueueCounts, RaftClient
+from raft_py import Queue, QueueCounts, RaftClient
 
 CLUSTER_ARGUMENTS = LONG_ELECTION_TIMEOUTS
 DASHBOARD_VIEW = "queues"
@@ -168,4 +168,36 @@ def test_a_cut_exception_has_a_mark(
     shared_cluster: Cluster, client: RaftClient, open_dashboard: OpenDashboard
 ) -> None:
     fail_job(client, "mail", "ann", "🙂" * 2000)
-    expect(open_dashboard(shared_cluster[0]).find(".jobs .exception")).to_contain_text(re.compile("🙂…$"))
+    fail_celery_task(shared_cluster[0].address, "x" * 9000)
+    dashboard = open_dashboard(shared_cluster[0])
+    expect(dashboard.find("#job-rows .exception")).to_contain_text(re.compile("🙂…$"))
+    expect(dashboard.find("#task-rows pre")).to_contain_text(re.compile("^…x"))
+
+
+@pytest.mark.parametrize("size", [WIDE, NARROW])
+def test_progress_and_results_are_text(
+    shared_cluster: Cluster, client: RaftClient, open_dashboard: OpenDashboard, size: tuple[int, int]
+) -> None:
+    queue = Queue(client, "video", ttl=600)
+    queue.put("intro.mp4")
+    job = queue.claim()
+    dashboard = open_dashboard(shared_cluster[1], view="queues?queue=video&state=running", size=size)
+    link = dashboard.find("#job-rows a")
+    link.focus()
+    progress = dashboard.find("#job-rows .progress")
+    expect(progress).to_be_hidden()
+    for report, shown in ((0, "0"), (f"{MARKUP}\u202e", f'"{MARKUP}\\u202e"')):
+        job.report(report)
+        expect(progress.locator("pre")).to_have_text(shown)
+    expect(link).to_be_focused()
+    assert_fits(dashboard.page)
+    dashboard.screenshot(f"job-progress-{size[0]}")
+    job.ack(result={"url": MARKUP, "log": "x" * 2000})
+    dashboard.page.get_by_role("link", name="done").click()
+    result = dashboard.find("#job-rows .labelled")
+    expect(result).to_contain_text(re.compile(f"^Result.*{re.escape(MARKUP)}.*x…$"))
+    assert_fits(dashboard.page)
+    assert_accessible(dashboard.page)
+    dashboard.screenshot(f"job-result-{size[0]}")
+    link.click()
+    expect(dashboard.find("#value")).to_have_value(re.compile("x{2000}"))

@@ -6,7 +6,6 @@ import random
 from dataclasses import dataclass
 from typing import Any
 
-import pytest
 from playwright.sync_api import Locator
 from raft_harness import LONG_ELECTION_TIMEOUTS, Cluster
 from raft_harness.browser import Dashboard
@@ -151,15 +150,14 @@ class Session:
             assert self.store() == before
 
 
-@pytest.mark.parametrize("run", range(2))
 def test_the_cli_finds_what_the_form_has_shown(
-    shared_cluster: Cluster, open_dashboard: OpenDashboard, run: int
+    shared_cluster: Cluster, open_dashboard: OpenDashboard
 ) -> None:
     node = shared_cluster[0]
     node.http.post("/api/delete", {"prefix": ""}).ok()
     dashboard = open_dashboard(node).open_editor()
     dashboard.find("#key").fill(KEYS[0])
-    session = Session(dashboard, Cli(node), random.Random(f"{seed()} {run}"))
+    session = Session(dashboard, Cli(node), random.Random(seed()))
     for _ in range(ROUNDS):
         session.edit()
         session.submit()

@@ -11,7 +11,7 @@ const MAX_POLL_MS = 30_000;
 const STATES = ["waiting", "running", "delayed", "failed"];
 /** Nodes do not count the jobs that are done. They list those whose results are kept. */
 const LISTED_STATES = [...STATES, "done"];
-/** Workers store so many characters of an exception, and those of 0.13 do not mark the cut. */
+/** Workers store so many characters of an exception, and do not mark the cut. */
 const MAX_ERROR_CHARACTERS = 1000;
 /** Celery acknowledges a task when it starts, and only malformed messages become failed jobs. */
 const CELERY_STATES = { running: "unacknowledged", failed: "malformed" };

@@ -108,9 +108,11 @@ impl PendingDelete {
             Caller::Member => "(root)",
             Caller::Nobody | Caller::Probe => "(none)",
         };
+        let delete = LargeDelete { count, revision };
+        let revision = revision.0;
         // The keys come last, so that none can be mistaken for an earlier field.
-        tracing::info!(target: "raft_node::deletes", count, revision = revision.0, %token, %range, "deleted keys");
-        Some(LargeDelete { count, revision })
+        tracing::info!(target: "raft_node::deletes", count, revision, %token, %range, "deleted keys");
+        Some(delete)
     }
 
     fn describe(&self, answer: &Answer, removed_jobs: u64) -> Option<String> {

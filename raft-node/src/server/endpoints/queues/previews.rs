@@ -106,8 +106,9 @@ impl FailedTask {
         let status = text("status").or_else(|| first_status(&document_start(&value.start)?));
         let status = FAILED_STATES.into_iter().find(|failed| status.as_deref() == Some(*failed));
         let (Some(status), Some((_, id))) = (status, key.split_once(RESULT_PREFIX)) else { return Ok(None) };
-        let end = |mut all: String| {
-            all.split_off(all.ceil_char_boundary(all.len().saturating_sub(MAX_TRACEBACK_BYTES)))
+        let end = |all: String| match all.len().saturating_sub(MAX_TRACEBACK_BYTES) {
+            0 => all,
+            excess => format!("…{}", &all[all.ceil_char_boundary(excess + "…".len())..]),
         };
         Ok(Some(FailedTask {
             id: id.to_owned(),
