@@ -12,7 +12,9 @@ HOUR_MS = 3_600_000
 
 @pytest.fixture
 def node(shared_cluster: Cluster) -> Node:
+    """A follower of a cluster without jobs."""
     leader = shared_cluster.leader()
+    leader.http.post("/api/delete", {"prefix": "q/"}).ok()
     return next(node for node in shared_cluster if node is not leader)
 
 
@@ -145,12 +147,13 @@ def test_bad_input_changes_nothing(node: Node) -> None:
         ("ack", {**held, "id": "../last"}, 400, "not the ID of a job"),
         ("ack", {**held, "keep_ms": 1}, 400, "also give `result`"),
         ("ack", {**held, "result": 1, "keep_ms": 0}, 400, "from 1 ms to 10 years"),
-        ("ack", {**held, "result": "x" * 1_100_000}, 413, "bytes"),
+        ("ack", {**held, "result": "x" * 1_700_000}, 413, "bytes"),
         ("release", {**held, "max_attempts": 0}, 400, "max_attempts is 0"),
         ("cancel", {"id": ""}, 400, "not the ID of a job"),
     ]
     for step, fields, status, text in requests:
         response = send(node, step, **fields)
-        assert (response.status, text in response.json()["detail"]) == (status, True), response.body
+        assert response.status == status, (step, text, response.body)
+        assert text in response.json()["detail"]
     assert node.http.get("/api/queues/job?queue=q").status == 400
     assert node.http.get("/api/keys?prefix=q/").ok()["items"] == before

@@ -37,6 +37,11 @@ HOUR = 3600
 YEAR = 365 * 24 * HOUR
 
 
+@dataclass
+class Report:
+    pages: int
+
+
 @pytest.fixture(params=[10, pytest.param(9, marks=pytest.mark.full)])
 def node(request: pytest.FixtureRequest) -> Iterator[RaftNode]:
     with solo_at_version(request.param) as node:
@@ -103,10 +108,6 @@ def test_a_job_without_a_result_says_why(node: RaftNode, queue: Queue) -> None:
 
 @pytest.mark.full
 def test_a_result_has_a_model_and_expires(queue: Queue) -> None:
-    @dataclass
-    class Report:
-        pages: int
-
     kept, expiring = queue.put_many([1, 2])
     for job, keep in zip(queue.jobs(), (HOUR, 0.05), strict=False):
         job.ack(result=Report(4), keep=keep)
@@ -122,13 +123,13 @@ def test_progress_ends_with_its_attempt(node: RaftNode, queue: Queue, end: str) 
     job_id = queue.put("report")
     job = queue.claim()
     job.report(50)
-    claim = f"jobs/claims/{job_id}"
+    (claim,) = node.items("jobs/claims/")
     ends: dict[str, Callable[[], object]] = {
         "release": job.release,
         "delay": lambda: job.release(delay=0.01),
         "postpone": lambda: job.postpone(0),
-        "lose": lambda: node._calls().request("DELETE", f"/api/leases/{node.entry(claim).lease}", ""),
-        "delete": lambda: node.delete(claim),
+        "lose": lambda: node._calls().request("DELETE", f"/api/leases/{claim.lease}", ""),
+        "delete": lambda: node.delete(claim.key),
     }
     ends[end]()
     assert ("progress" in folders(node)) == (end == "delete")
@@ -170,7 +171,7 @@ ENDS: dict[str, Callable[[Queue, str], object]] = {
     "ack": lambda queue, _: queue.claim().ack(),
     "jobs": lambda queue, _: [job.ack() for job in queue.jobs(timeout=0)],
     "get": lambda queue, _: queue.get(),
-    "get with a model": lambda queue, _: queue.get(model=str),
+    "get with a model": lambda queue, _: queue.get(model=Report),
     "cancel": lambda queue, job_id: queue.cancel(job_id),
     "cancel delayed": lambda queue, job_id: (queue.claim().postpone(HOUR), queue.cancel(job_id)),
     "discard": lambda queue, job_id: (fail(queue), queue.discard_failed(job_id)),
@@ -181,7 +182,7 @@ ENDS: dict[str, Callable[[Queue, str], object]] = {
 @pytest.mark.full
 def test_no_end_of_a_unique_job_leaves_a_key(node: RaftNode, queue: Queue) -> None:
     for name, end in ENDS.items():
-        end(queue, queue.put("sync", unique="key"))
+        end(queue, queue.put(Report(1), unique="key"))
         assert folders(node) == [], name
 
 

@@ -242,8 +242,8 @@ impl QueueCall {
         QueueCall { takes_jobs: true, ..call }
     }
 
-    /// `then` is a body for `POST /api/txn`, and `result` has the seconds to keep it. The result of the call is
-    /// whether the job was held, followed by the result of [`QueueCall::try_claim`].
+    /// `then` is a body for `POST /api/txn`, and `result` has the seconds to keep it. The result of the call
+    /// is whether the job was held, followed by the result of [`QueueCall::try_claim`].
     #[staticmethod]
     fn acknowledge(
         job: &Job,

@@ -82,8 +82,8 @@ pub struct JobInfo {
 }
 
 impl JobInfo {
-    /// Returns the document of `GET /api/queues/job`. It omits the fields that are `None`, because `null` is a
-    /// value.
+    /// Returns the document of `GET /api/queues/job`. It omits the fields that are `None`, because `null` is
+    /// a value.
     #[must_use]
     pub fn to_json(&self) -> String {
         let JobInfo { state, attempt, .. } = self;

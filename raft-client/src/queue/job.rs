@@ -132,8 +132,8 @@ impl Job {
         Failure::new(FailureCode::LeaseNotFound, message)
     }
 
-    /// Sets the progress that [`Queue::job`] shows until this attempt ends. Each call is a write. Returns false,
-    /// and changes nothing, if this consumer no longer has the job.
+    /// Sets the progress that [`Queue::job`] shows until this attempt ends. Each call is a write. Returns
+    /// false, and changes nothing, if this consumer no longer has the job.
     pub async fn report(&self, progress: impl IntoValue) -> Result<bool, Failure> {
         let progress = validated(progress)?;
         self.check_process()?;
@@ -157,8 +157,8 @@ impl Job {
         self.ack_from_source(then, None).await
     }
 
-    /// As [`Job::ack`], but also stores a result for [`Queue::result`]. It expires after `keep`, which is from
-    /// 1 ms to 10 years.
+    /// As [`Job::ack`], but also stores a result for [`Queue::result`]. It expires after `keep`, which is
+    /// from 1 ms to 10 years.
     ///
     /// # Errors
     /// `TooLarge` if the result exceeds the limit for a value, or the store has no space for it.

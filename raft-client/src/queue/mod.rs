@@ -249,8 +249,7 @@ impl Queue {
     }
 
     /// Validates the name and the options.
-    #[doc(hidden)]
-    pub fn check(&self) -> Result<(), Failure> {
+    fn check(&self) -> Result<(), Failure> {
         check_name(self.name())?;
         self.options().check()
     }

@@ -8,7 +8,6 @@ use raft_core::kv::{
     Attach, Block, Comparison, Condition, Keys, LeaseId, Operand, Operation, Set, Transaction, Value,
 };
 
-use super::requests::{InvalidRequest, transaction_body};
 use super::value::string_to_json;
 use crate::failure::{Failure, FailureCode};
 
@@ -117,19 +116,6 @@ pub fn split_key(key: &str) -> Option<(&str, &'static str, &str)> {
     let (start, id) = key.split_at(split_id(key.as_bytes())?.0.len());
     let parts = JOB_FOLDERS.into_iter().find_map(|folder| Some((start.strip_suffix(folder)?, folder, id)));
     parts.filter(|(queue, ..)| id.len() == ID_DIGITS || unique_key(queue, id).is_some())
-}
-
-/// Returns [`failed_job_removal`] as a body for `POST /api/txn`.
-///
-/// # Errors
-/// When the value is invalid JSON.
-pub fn resolve_failed_job(
-    queue: &str,
-    id: &str,
-    revision: u64,
-    retry_value: Option<Value>,
-) -> Result<String, InvalidRequest> {
-    transaction_body(&failed_job_removal(queue, id, revision, retry_value))
 }
 
 /// Returns the transaction that removes a failed job, if it still has this revision. With `retry_value`, the
