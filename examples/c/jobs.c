@@ -89,7 +89,7 @@ static void cancel_a_running_job(raft_client *client)
 {
     TRY(raft_client_job_put(client, QUEUE, "{\"pages\":50}", NULL, 0, NULL));
     raft_job *job = claim(client);
-    /* A printer could refuse the pages of an attempt whose fencing token is lower than one that it has seen. */
+    /* With the fencing token, a printer could refuse the pages of an earlier attempt. */
     if (raft_job_is_held(job))
         printf("printing with token %" PRIu64 "\n", raft_job_token(job));
     TRY(raft_client_job_cancel(client, QUEUE, raft_job_id(job), true, 0, NULL));

@@ -126,6 +126,7 @@ c_api_misuse.ROWS.update(
     }
 )
 
+
 def _of_job(optional: tuple[str, ...] = ()) -> Expectation:
     """A call with the name of a queue, the ID of a job, or its values."""
     return Expectation(
@@ -143,7 +144,9 @@ c_api_misuse.ROWS.update(
         "raft_client_job_counts": _of_job(optional=("waiting", "running", "delayed", "failed")),
         # These get a job that is done.
         **{f"raft_client_job_{call}": _of_job() for call in ("info", "result")},
-        **{f"raft_client_job_{call}": _of_job(optional=("found",)) for call in ("cancel", "retry", "discard")},
+        **{
+            f"raft_client_job_{call}": _of_job(optional=("found",)) for call in ("cancel", "retry", "discard")
+        },
         # These get a job that was just claimed.
         **{f"raft_job_{call}": Expectation() for call in ("id", "value", "attempt", "token", "is_held")},
         **{f"raft_job_{call}": Expectation() for call in ("postpone", "free", "info_free")},
@@ -253,7 +256,9 @@ class StateMachineMisuseDriver(MisuseDriver):
         if function.name == "raft_job_free":
             return self._job()
         if function.name == "raft_job_info_free":
-            return self.raft.made("raft_client_job_info", self._own["raft_client *"], b"jobs", self._done_id, 0)
+            return self.raft.made(
+                "raft_client_job_info", self._own["raft_client *"], b"jobs", self._done_id, 0
+            )
         if function.name == "raft_info_free":
             return self.raft.made("raft_client_info", self._own["raft_client *"], 30_000)
         return super().fresh(function)
@@ -263,7 +268,9 @@ class StateMachineMisuseDriver(MisuseDriver):
             return ctypes.cast(self._done, ctypes.c_void_p).value
         if function.name in REQUESTS and parameter.type in self._own:
             return self._own[parameter.type]
-        if function.name.startswith(("raft_job_", "raft_client_job_")) and not function.name.endswith("_free"):
+        if function.name.startswith(("raft_job_", "raft_client_job_")) and not function.name.endswith(
+            "_free"
+        ):
             return self._good_for_job(function, parameter)
         if function.name in LOCKS and parameter.name == "ttl_ms":
             return 0

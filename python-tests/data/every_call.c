@@ -274,7 +274,8 @@ static void failed_jobs(raft_client *producer, raft_client *worker)
 static void jobs(raft_client *producer, raft_client *worker)
 {
     raft_put_options unique = {.size = sizeof unique, .unique = "key"};
-    raft_claim_options slow = {.size = sizeof slow, .ttl_ms = 600000, .max_attempts = RAFT_UNLIMITED_ATTEMPTS};
+    raft_claim_options slow = {.size = sizeof slow, .ttl_ms = 600000,
+                               .max_attempts = RAFT_UNLIMITED_ATTEMPTS};
     char *id;
     raft_job *job;
     raft_job_info *info;
@@ -294,7 +295,8 @@ static void jobs(raft_client *producer, raft_client *worker)
     raft_job_info_free(info);
 
     /* A condition must not be ignored. */
-    CHECK(raft_txn_new(&txn) == RAFT_OK && raft_txn_if(txn, "k", RAFT_KEY_VERSION, RAFT_IS_EQUAL, 9) == RAFT_OK);
+    CHECK(raft_txn_new(&txn) == RAFT_OK);
+    CHECK(raft_txn_if(txn, "k", RAFT_KEY_VERSION, RAFT_IS_EQUAL, 9) == RAFT_OK);
     CHECK(raft_job_ack(job, txn, NULL, 0, 0) == RAFT_BAD_REQUEST && raft_job_is_held(job));
     raft_txn_free(txn);
     CHECK(raft_txn_new(&txn) == RAFT_OK && raft_txn_increment(txn, "acknowledged", 1) == RAFT_OK);

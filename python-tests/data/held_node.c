@@ -322,7 +322,8 @@ static raft_status call_lock(call *c) {
 static raft_status call_job(call *c) {
     raft_job *job = NULL;
     raft_status status = note(c, raft_client_job_put(client, c->first, "1", NULL, 0, NULL));
-    if (status == RAFT_OK) status = note(c, raft_client_job_claim(client, c->first, NULL, c->timeout_ms, &job));
+    if (status == RAFT_OK)
+        status = note(c, raft_client_job_claim(client, c->first, NULL, c->timeout_ms, &job));
     if (status == RAFT_OK) status = note(c, raft_job_ack(job, NULL, "2", 0, c->timeout_ms));
     raft_job_free(job);
     return status;

@@ -34,7 +34,7 @@ impl LeasedJob {
         Ok(LeasedJob { job, ttl, _guard: Some(guard) })
     }
 
-    /// Waits for the command. Returns `None` if it was stopped because too little of the lease is `remaining`.
+    /// Waits for the command. Returns `None` if it was stopped, because the lease was about to end.
     pub(super) async fn run(
         &mut self,
         remaining: impl Fn() -> Duration,

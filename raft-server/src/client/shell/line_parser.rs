@@ -116,8 +116,8 @@ fn check(mut line: ShellLine, words: &[String]) -> Result<Box<ShellLine>, Failur
         let value = &value.to_string_lossy();
         if value == "-" && !input.is_literal {
             return Err(Failure::usage(
-                "- stands for stdin, from which the shell reads its commands; give the value itself, or use \
-                 raft-server client set KEY -",
+                "- stands for stdin, from which the shell reads its commands; give the value itself, or run \
+                 the command on its own, as in raft-server client set KEY -",
             ));
         }
         if input.json
