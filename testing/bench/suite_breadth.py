@@ -14,7 +14,7 @@ from suite_model import OURS, PEER, SERVERS, Result, Run, Workload
 if TYPE_CHECKING:
     from breadth.model import Case
 
-TOPICS = ("store", "recipes", "etcd", "cli", "frameworks", "objects", "services", "programs")
+TOPICS = ("store", "recipes", "etcd", "cli", "frameworks", "objects", "services", "programs", "jobs")
 
 
 def cases() -> list["Case"]:

@@ -137,11 +137,52 @@ static size_t waiters(size_t done, size_t size)
     return done;
 }
 
+/* An earlier libraft lacks these functions, and must still run the other rows. */
+#pragma weak raft_client_job_put
+#pragma weak raft_client_job_claim
+#pragma weak raft_client_job_result
+#pragma weak raft_job_ack
+#pragma weak raft_job_free
+
+static size_t run_job(bool has_result)
+{
+    char json[sizeof value + 3];
+    snprintf(json, sizeof json, "\"%.*s\"", (int)sizeof value, value);
+    char *id;
+    check(raft_client_job_put(client, "jobs", json, NULL, TIMEOUT_MS, &id));
+    raft_job *claimed;
+    check(raft_client_job_claim(client, "jobs", NULL, TIMEOUT_MS, &claimed));
+    check(raft_job_ack(claimed, NULL, has_result ? json : NULL, 0, 0));
+    raft_job_free(claimed);
+    if (has_result) {
+        raft_value *result;
+        check(raft_client_job_result(client, "jobs", id, TIMEOUT_MS, &result));
+        raft_value_free(result);
+    }
+    raft_string_free(id);
+    return 1;
+}
+
+static size_t job(size_t done, size_t size)
+{
+    (void)done;
+    (void)size;
+    return run_job(false);
+}
+
+static size_t job_with_result(size_t done, size_t size)
+{
+    (void)done;
+    (void)size;
+    return run_job(true);
+}
+
 static const struct {
     const char *name;
     size_t (*step)(size_t done, size_t size);
 } OPERATIONS[] = {{"set", set}, {"get", get}, {"txn", txn}, {"list", list}, {"watch", watch}, {"lock", lock},
-                  {"waiters", waiters}};
+                  {"waiters", waiters},
+                  {"job", job}, {"result", job_with_result}};
 
 static void connect_to(const char *address)
 {

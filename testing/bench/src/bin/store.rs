@@ -10,6 +10,7 @@ use raft_node::client::{Client, ClientConfig};
 use raft_node::config::Storage;
 use raft_node::lock::LockOptions;
 use raft_node::machine::Machine;
+use raft_node::queue::{DEFAULT_KEEP, QueueOptions};
 use raft_node::store::{Op, Store, Txn, prefix};
 use raft_node::{Config, NodeBuilder};
 use tokio::task::JoinSet;
@@ -75,6 +76,16 @@ async fn step(store: &Store, operation: &str, done: usize, size: usize) -> Resul
             Ok(1)
         }
         "waiters" => many_waiters(store, size).await,
+        "job" | "result" => {
+            let queue = store.queue("jobs", QueueOptions::default());
+            let id = queue.put(VALUE).await?;
+            let job = queue.claim(store.timeout()).await?.ok_or("the job is missing")?;
+            if operation == "job" {
+                return Ok(job.ack([]).await?.into());
+            }
+            job.ack_with([], VALUE, DEFAULT_KEEP).await?;
+            Ok(queue.result(&id, store.timeout()).await.map(|_| 1)?)
+        }
         _ => Err(format!("unknown operation {operation}").into()),
     }
 }
