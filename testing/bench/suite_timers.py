@@ -39,10 +39,10 @@ def thread_delay_ms(node: Any, due: float) -> float:
 
 
 def idle_round(cluster: Any) -> tuple[float, float]:
-    follower = cluster.leader - 1
-    deadlines = cluster.state_machines[follower]
+    leader = cluster.leader
+    deadlines = cluster.state_machines[leader]
     ours = delay_ms(deadlines, deadlines.add([random.uniform(*WAIT)]).timestamp())
-    return ours, thread_delay_ms(cluster[follower], time.time() + random.uniform(*WAIT))
+    return ours, thread_delay_ms(cluster[leader], time.time() + random.uniform(*WAIT))
 
 
 def failover_round(cluster: Any) -> tuple[float, float]:
@@ -73,7 +73,7 @@ def measure(run: Run) -> None:
 
 
 ROWS = [
-    Row("idle", "Delay until a follower has a timer's effect, against a write by a `threading.Timer`", "ms"),
-    Row("failover", "… if the leader crashes 10 ms before its time", "ms"),
+    Row("idle", "Delay until a timer has run on the leader, against a write by a `threading.Timer`", "ms"),
+    Row("failover", "… on another node, if the leader crashes 10 ms earlier", "ms"),
 ]
 WORKLOADS = [Workload("python-timers", measure, ROWS, 60, paired=True, baseline=BASELINE, needs=("raft_py",))]
