@@ -146,6 +146,8 @@ class PlainHttp:
 
     def put(self, queue: str, value: str, delay_ms: str, unique: str | None, period_ms: str) -> Any:
         options = {"delay_ms": int(delay_ms) or None, "unique": unique, "period_ms": int(period_ms) or None}
+        if int(delay_ms) > 0:  # A retry must be the same command.
+            options["due_ms"] = int(1000 * time.time()) + int(delay_ms)
         return self.post("put", queue=queue, values=[json.loads(value)], **options)["ids"][0]
 
     def claim(self, queue: str, ttl_ms: str, max_attempts: str, _has_result: str) -> Any:

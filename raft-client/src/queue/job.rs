@@ -247,6 +247,11 @@ impl Job {
         !self.process.is_here() || self.lease.lock().is_none()
     }
 
+    /// Makes the end of the claim delete the progress, which another process may report with its token.
+    pub fn expect_progress(&self) {
+        self.delivery.expect_progress();
+    }
+
     /// Sets whether dropping it counts as an attempt.
     pub fn set_delivered(&self, is_delivered: bool) {
         self.is_delivered.store(is_delivered, Ordering::SeqCst);

@@ -104,10 +104,14 @@ impl<Q: QueueAccess> Delivery<Q> {
         Ok(then)
     }
 
+    pub(super) fn expect_progress(&self) {
+        self.has_reported.store(true, Ordering::SeqCst);
+    }
+
     /// Sets the progress. It has the claim's lease, so it ends with a lost claim. Returns false after that.
     pub(super) async fn report(&self, progress: Value) -> Result<bool, Failure> {
         let Some(lease) = self.job.lease else { return Ok(false) };
-        self.has_reported.store(true, Ordering::SeqCst);
+        self.expect_progress();
         let keys = self.keys();
         let set = Set {
             key: keys.of(PROGRESS),

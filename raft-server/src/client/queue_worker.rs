@@ -183,6 +183,8 @@ async fn attempt(
 }
 
 fn spawn(job: &Job, arguments: &WorkArgs) -> io::Result<LeasedJob> {
+    // The command may run `queue report`.
+    job.expect_progress();
     let mut command = Command::new(&arguments.command[0]);
     command.args(&arguments.command[1..]).stdin(Stdio::piped());
     command.env(ID_VARIABLE, job.id()).env("RAFT_JOB_ATTEMPT", job.attempt().to_string());
