@@ -57,6 +57,23 @@ class Worker:
             self.agent.process.kill()
 
 
+def results_by(client: RaftClient, interface: str) -> int:
+    return sum(f" {interface} " in item.value for item in client.items("jobs/results/"))
+
+
+def check_results(client: RaftClient, results: dict[str, str], workers: list[Worker]) -> None:
+    assert [int(result.split()[0]) for result in results.values()] == list(range(len(results)))
+    # A second acknowledgement would have written the result again, and incremented the counter.
+    stored = client.items("jobs/results/")
+    assert [(item.key, item.value, item.version) for item in stored] == [
+        (f"jobs/results/{job_id}", result, 1) for job_id, result in results.items()
+    ]
+    with_effect = {f"effects/{result.split()[0]}": 1 for result in results.values() if "cli" not in result}
+    assert {item.key: item.value for item in client.items("effects/")} == with_effect
+    assert not [it for worker in workers for it in worker.acknowledged if it not in results.items()]
+    assert not [it for worker in workers for it in worker.refused if it in results.items()]
+
+
 @pytest.mark.deadline(4000)
 @pytest.mark.parametrize(
     "rounds", [pytest.param(5, marks=pytest.mark.full), pytest.param(50, marks=pytest.mark.long)]
@@ -85,15 +102,12 @@ def test_each_job_is_acknowledged_once_and_its_result_arrives(
             ids.extend(new)
             arriving.extend(pool.submit(queue.result, job_id, 5 * TIMEOUT) for job_id in new)
 
-        def results_by(interface: str) -> int:
-            return sum(f" {interface} " in item.value for item in client.items("jobs/results/"))
-
         try:
             for number in range(rounds):
                 victim = (*AGENTS, "cli")[number % 5]
                 # The victim is at work, so that it probably holds a job.
-                before = results_by(victim)
-                while results_by(victim) == before:
+                before = results_by(client, victim)
+                while results_by(client, victim) == before:
                     assert len(ids) < 100 * rounds * JOBS_PER_ROUND, f"{victim} finishes no job"
                     if not queue.counts().waiting:
                         add_jobs()
@@ -120,17 +134,6 @@ def test_each_job_is_acknowledged_once_and_its_result_arrives(
         for future in running:
             future.result()
 
-        assert [int(result.split()[0]) for result in results.values()] == list(range(len(ids)))
-        # A second acknowledgement would have written the result again, and incremented the counter.
-        stored = client.items("jobs/results/")
-        assert [(item.key, item.value, item.version) for item in stored] == [
-            (f"jobs/results/{job_id}", result, 1) for job_id, result in results.items()
-        ]
-        with_effect = {
-            f"effects/{result.split()[0]}": 1 for result in results.values() if "cli" not in result
-        }
-        assert {item.key: item.value for item in client.items("effects/")} == with_effect
-        assert not [it for worker in workers for it in worker.acknowledged if it not in results.items()]
-        assert not [it for worker in workers for it in worker.refused if it in results.items()]
+        check_results(client, results, workers)
         assert int(results[ids[0]].split()[2]) > 1
         eventually(lambda: queue.counts() == QueueCounts(0, 0, 0, 0), "the queue is empty")
