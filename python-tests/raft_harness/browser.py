@@ -170,7 +170,10 @@ class Dashboard:
         """Fills in the form, presses a button, and returns the title of the result."""
         self.open_editor().find("#key").fill(key)
         if value is not None:
-            self.page.get_by_role("radio", name=kind, exact=True).check()
+            radio = self.page.get_by_role("radio", name=kind, exact=True)
+            if not radio.is_checked():
+                self.find("#value").clear()  # Binary data does not convert to text.
+            radio.check()
             self.find("#value").fill(value)
         before = self.find("#outcome").inner_text() if self.find("#outcome").is_visible() else ""
         self.find(f"#do-{what.lower()}").click()
