@@ -127,7 +127,8 @@ class PlainHttp:
 
     def request(self, method: str, path: str, body: Any = None) -> Any:
         """Retries at the next node. Returns None for 404."""
-        headers = {"Idempotency-Key": uuid.uuid4().hex} if body else {}
+        # A unique put is safe to retry by itself.
+        headers = {"Idempotency-Key": uuid.uuid4().hex} if body and "unique" not in body else {}
         while True:
             with contextlib.suppress(Unreachable):
                 response = self.nodes[0].request(method, f"/api/queues/{path}", body, headers)
