@@ -3,11 +3,28 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use raft_common::failure::Failure;
+use raft_common::failure::{Failure, FailureCode};
+use raft_core::kv::job_keys::MAX_NAME_LEN;
 use raft_core::kv::{Keys, Transaction, TransactionResult};
 
 use super::Queue;
 use crate::store::{Revision, WatchRequest};
+
+/// Validates the name of a queue.
+///
+/// # Errors
+/// If it is empty, or leaves no space for the rest of a job's keys.
+pub fn check_name(name: &str) -> Result<(), Failure> {
+    let length = name.len();
+    if length == 0 {
+        return Err(Failure::bad_request("the queue's name is empty: pass one such as \"mail\""));
+    }
+    if length > MAX_NAME_LEN {
+        let message = format!("the queue's name has {length} bytes: at most {MAX_NAME_LEN} are accepted");
+        return Err(Failure::new(FailureCode::TooLarge, message));
+    }
+    Ok(())
+}
 
 /// One queue, with the rights and the timeout of a caller.
 pub trait QueueAccess: Clone + Send + Sync {

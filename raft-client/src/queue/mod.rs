@@ -38,7 +38,6 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use raft_common::api::job_queue::check_name;
 use raft_common::failure::Failure;
 use raft_common::job_waits::QueueWaits;
 use raft_core::kv::job_keys::{is_job_id, job_id};
@@ -59,7 +58,7 @@ pub use {removed::RemovedJob, settle::Settlement};
 /// The steps that a node's HTTP endpoints share with [`Queue`].
 #[doc(hidden)]
 pub mod steps {
-    pub use super::access::QueueAccess;
+    pub use super::access::{QueueAccess, check_name};
     pub use super::cancel::{cancellation, has_cancelled};
     pub use super::failed::resolve_failed_jobs;
     pub use super::info::{job_not_found, wait_for_job};
@@ -250,7 +249,7 @@ impl Queue {
 
     /// Validates the name and the options.
     fn check(&self) -> Result<(), Failure> {
-        check_name(self.name())?;
+        access::check_name(self.name())?;
         self.options().check()
     }
 

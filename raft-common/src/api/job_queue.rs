@@ -3,13 +3,12 @@
 
 use bytes::Bytes;
 pub use raft_core::kv::job_keys::{ATTEMPTS, CLAIMS, DUE, FAILED, ID_DIGITS, ITEMS, LAST};
-use raft_core::kv::job_keys::{MAX_NAME_LEN, job_key, split_id};
+use raft_core::kv::job_keys::{job_key, split_id};
 use raft_core::kv::{
     Attach, Block, Comparison, Condition, Keys, LeaseId, Operand, Operation, Set, Transaction, Value,
 };
 
 use super::value::string_to_json;
-use crate::failure::{Failure, FailureCode};
 
 /// The endpoint for extended transactions.
 pub const WRITE_PATH: &str = "/api/queues/write";
@@ -40,22 +39,6 @@ pub const FAILED_BYTES_PER_WRITE: usize = 1_000_000;
 
 /// The folders whose keys end with an ID.
 const JOB_FOLDERS: [&str; 8] = [ITEMS, CLAIMS, ATTEMPTS, FAILED, ERRORS, DUE, PROGRESS, RESULTS];
-
-/// Validates the name of a queue.
-///
-/// # Errors
-/// If it is empty, or leaves no space for the rest of a job's keys.
-pub fn check_name(name: &str) -> Result<(), Failure> {
-    let length = name.len();
-    if length == 0 {
-        return Err(Failure::bad_request("the queue's name is empty: pass one such as \"mail\""));
-    }
-    if length > MAX_NAME_LEN {
-        let message = format!("the queue's name has {length} bytes: at most {MAX_NAME_LEN} are accepted");
-        return Err(Failure::new(FailureCode::TooLarge, message));
-    }
-    Ok(())
-}
 
 /// Returns the ID of a unique job. It contains the hash, so that whoever removes the job knows its key in
 /// [`UNIQUE`] without a read, and other jobs need no operation for it.

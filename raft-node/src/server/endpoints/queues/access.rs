@@ -4,8 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raft_client::Failure;
-use raft_client::queue::steps::QueueAccess;
-use raft_common::api::job_queue::check_name;
+use raft_client::queue::steps::{QueueAccess, check_name};
 use raft_common::api::value;
 use raft_core::kv::job_keys::job_id;
 use raft_core::kv::{
