@@ -119,7 +119,7 @@ def test_a_large_copy_starts_few_collections_and_no_python_code_finds_them_pause
             gc.disable()
         seen.clear()
         sys.setprofile(lambda _frame, event, _: event == "call" and seen.add(gc.isenabled()))
-        assert users.copy() == users._data
+        assert dict(users.items()) == users._data
         assert seen == {is_enabled} == {gc.isenabled()}
     assert gc.get_stats()[0]["collections"] - collections < 20
 

@@ -69,6 +69,14 @@ pub(crate) fn deep_copy<'py>(value: Any<'py>, copy_other: &Any<'py>) -> PyResult
     }
 }
 
+/// As `list(dict.items())`, but its pairs start no garbage collection.
+#[pyfunction]
+pub(crate) fn list_items<'py>(dict: &Bound<'py, PyDict>) -> Bound<'py, PyList> {
+    let is_large = dict.len() >= VALUES_PER_CHECK as usize;
+    let _pause = is_large.then(|| CollectorPause::begin(dict.py()));
+    dict.items()
+}
+
 fn is_scalar(value: &Any<'_>) -> bool {
     value.is_exact_instance_of::<PyString>()
         || value.is_exact_instance_of::<PyInt>()

@@ -65,7 +65,7 @@ mod _native {
         command_guard::CommandGuard,
         completion_queue::{CompletionQueue, Task},
         connection::ClientSettings,
-        copies::deep_copy,
+        copies::{deep_copy, list_items},
         errors::failure_codes,
         files::{replace_file, root_token},
         holder::{holder_json, names_holder, process_name},
