@@ -71,10 +71,10 @@ pub(crate) fn deep_copy<'py>(value: Any<'py>, copy_other: &Any<'py>) -> PyResult
 
 /// As `list(dict.items())`, but its pairs start no garbage collection.
 #[pyfunction]
-pub(crate) fn list_items<'py>(dict: &Bound<'py, PyDict>) -> Bound<'py, PyList> {
-    let is_large = dict.len() >= VALUES_PER_CHECK as usize;
-    let _pause = is_large.then(|| CollectorPause::begin(dict.py()));
-    dict.items()
+pub(crate) fn list_items<'py>(source: &Bound<'py, PyDict>) -> Bound<'py, PyList> {
+    let is_large = source.len() >= VALUES_PER_CHECK as usize;
+    let _pause = is_large.then(|| CollectorPause::begin(source.py()));
+    source.items()
 }
 
 fn is_scalar(value: &Any<'_>) -> bool {
