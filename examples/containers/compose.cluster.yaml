@@ -29,11 +29,12 @@ services:
     volumes: ["raft-3:/raft"]
   migrate:
     <<: *application
-    # The other services depend on migrate. So they all start even if one server is broken, and stop before any server.
+    # The other services depend on migrate, so they all stop before any server. They do not wait for the servers'
+    # health, so they start even if one server is broken.
     depends_on:
-      raft: { condition: service_healthy, required: false }
-      raft-2: { condition: service_healthy, required: false }
-      raft-3: { condition: service_healthy, required: false }
+      raft: { condition: service_started }
+      raft-2: { condition: service_started }
+      raft-3: { condition: service_started }
   web: *application
   worker: *application
   beat: *application

@@ -29,6 +29,8 @@ PACKAGES = {
     "etcdctl": "etcd-client",
     "ip": "iproute2",
     "nm": "binutils",
+    "nsenter": "util-linux",
+    "podman": "podman runc netavark aardvark-dns conmon catatonit",
     "promtool": "prometheus",
     "qemu-aarch64": "qemu-user",
     "readelf": "binutils",

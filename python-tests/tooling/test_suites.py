@@ -48,7 +48,7 @@ def test_a_group_runs_each_of_its_suites_once(monkeypatch):
     names = []
     monkeypatch.setattr(suites, "run", lambda chosen, *_: names.extend(suite.name for suite in chosen))
     suites.main(["platforms", "packaging", "manual"])
-    assert names == ["platforms", "packages", "manual"]
+    assert names == ["platforms", "packages", "containers", "manual"]
 
 
 def test_contributing_names_the_groups_and_their_suites():
