@@ -20,12 +20,20 @@ FEATURES = {
     "Locks and leader election": [r"(\b|_)lock\b", r"campaign|\belect\b"],
     "Semaphores and barriers": [r"semaphore", r"barrier"],
     "Job queues, with delays and retries": [r"(queue|job).*(\b|_)put", r"(queue|job).*(claim|work)"],
+    "A job's progress and result; cancelling it while it runs": [
+        r"(queue|job).*report",
+        r"(queue|job).*(result|keep)|ack_with",
+        r"cancel.*running",
+    ],
+    "Unique and periodic jobs": [r"unique", r"period"],
     "Embed a node in your program": [r"node(builder)?(\.|::|_)start"],
     "Replicate your own object, in memory or on disk": [
         r"raft_py\.replicated|::App\b|add_state_machine",
         r"on_?disk|set_digest",
     ],
     "Call such an object": [r"propose", r"query"],
+    "Wait until an object changes": [r"(\.|::|client_|/| )changes\b"],
+    "Timers in an object": [r"timer|replicated\(.*\bat\b"],
     "Ready-made objects: SQLite and data structures": [r"database|sqlite", r"repl_?dict"],
     "Test an object on simulated and in-process clusters": [r"simulat|StateMachineTest", r"testing"],
     "Add and remove members, transfer leadership": [
@@ -83,7 +91,10 @@ def rust_names() -> Iterator[str]:
 
 
 def c_names() -> Iterator[str]:
-    """Each function, and the paths of the HTTP API that C can request."""
+    """Each function, each struct with its fields, and the paths of the HTTP API that C can request."""
+    header = re.sub(r"/\*.*?\*/", "", c_header.HEADER.read_text(), flags=re.DOTALL)
+    for name, body in re.findall(r"struct (\w+) \{(.*?)\}", header, re.DOTALL):
+        yield " ".join([name, *re.findall(r"(\w+);", body)])
     for function in c_header.functions():
         yield f"{function.name}({', '.join(parameter.name for parameter in function.parameters)})"
         if function.name == "raft_queue_request":
