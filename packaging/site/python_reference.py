@@ -102,8 +102,8 @@ def attributes(module: str, name: str) -> Iterator[tuple[str, str, str]]:
 
 def class_blocks(cls: type, exported: list[Any]) -> Iterator[str]:
     bases = [base for base in cls.__bases__ if base in exported or issubclass(base, (Exception, dict, tuple))]
-    # The introduction says that every error is a RaftError.
-    if bases and bases != [RaftError]:
+    # The introduction says that every error is a RaftError, and a dictionary has a list of its keys.
+    if bases not in ([], [RaftError], [dict]):
         yield "Subclass of " + ", ".join(f"`{base.__name__}`" for base in bases) + "."
     yield from docstring(cls.__doc__)
     if cls.__name__ == "AsyncStore":
@@ -131,7 +131,10 @@ def class_blocks(cls: type, exported: list[Any]) -> Iterator[str]:
         if not callable(members.get(name)) and not isinstance(members.get(name), property)
     }
     if fields and "Attributes:" not in (cls.__doc__ or ""):
-        yield from ["**Keys:**" if issubclass(cls, dict) else "**Attributes:**", "\n".join(fields.values())]
+        yield from [
+            "**Dictionary keys:**" if issubclass(cls, dict) else "**Attributes:**",
+            "\n".join(fields.values()),
+        ]
     yield from all_member_blocks(cls, members, exported)
 
 
@@ -142,15 +145,21 @@ def all_member_blocks(cls: type, members: dict[str, Any], exported: list[Any]) -
         links = ",\n".join(f"[`{name}`](#raftclient{name})" for name in shared)
         yield f"These {kind} have the same parameters and results as in `RaftClient`:\n{links}."
     originals = {name: first_owner(cls, name, exported) for name in public if name not in shared}
-    repeated = [
-        name for name, it in originals.items() if it is not cls and isinstance(members[name], property)
-    ]
-    for original in dict.fromkeys(originals[name] for name in repeated):
-        yield f"These attributes are as in {link(original)}:"
-        yield "\n".join(f"- `{declaration(cls, name)}`" for name in repeated if originals[name] is original)
+    # The clients and the node have a section for each member, so that links can lead to it.
+    listed = [name for name in originals if isinstance(members[name], property)]
+    listed = [] if cls.__name__ in LISTED_FIRST else listed
+    for original in dict.fromkeys(originals[name] for name in listed):
+        yield "**Properties:**" if original is cls else f"**Properties, as in {link(original)}:**"
+        yield "\n".join(property_item(cls, name, original) for name in listed if originals[name] is original)
     for name, original in originals.items():
-        if name not in repeated:
+        if name not in listed:
             yield from member_blocks(cls, name, original)
+
+
+def property_item(cls: type, name: str, original: type) -> str:
+    item = f"- `{declaration(cls, name)}`"
+    description = " ".join((inspect.getdoc(getattr(cls, name)) or "").split())
+    return f"{item}: {description}" if original is cls else item
 
 
 def link(cls: type) -> str:
