@@ -20,7 +20,8 @@ MODULES = ["raft_py", "raft_py.batteries", "raft_py.database", "raft_py.determin
 LISTED_FIRST = ["RaftClient", "AsyncRaftClient", "AsyncStore", "RaftNode"]
 INTRODUCTION = """\
 The public classes, methods and functions of `raft_py`. For examples, see the
-[Python guide](../libraries/python.md), or call `help` on a class."""
+[Python guide](../libraries/python.md), or call `help` on a class. Unless noted, the methods of a class
+such as `AsyncLock` are as those of `Lock`."""
 PRIVATE_NAME = re.compile(r"\b_\w")
 PROTOCOLS = {
     "__enter__": "with",
@@ -66,7 +67,7 @@ def signature(name: str, function: Any) -> str:
     result = f" -> {found.return_annotation}" if has_result else ""
     name = f"async {name}" if inspect.iscoroutinefunction(function) else name
     text = f"{name}({', '.join(parts)}){result}"
-    if len(text) > 80:
+    if len(text) > 100:
         text = "\n".join([f"{name}(", *(f"    {part}," for part in parts), f"){result}"])
     return f"```py\n{text}\n```"
 
@@ -200,10 +201,10 @@ def member_blocks(cls: type, name: str, original: type) -> Iterator[str]:
         return
     yield f"#### {cls.__name__}.{name}"
     yield f"```py\n{declaration(cls, name)}\n```" if isinstance(member, property) else signature(name, member)
-    if original is cls:
-        yield from docstring(inspect.getdoc(member))
-    else:
-        yield f"As `{original.__name__}.{name}`."
+    text = inspect.getdoc(member) if original is cls else f"As `{original.__name__}.{name}`."
+    # The introduction says that an async class is as its blocking one.
+    if not cls.__name__.startswith("Async") or text != f"As `{cls.__name__.removeprefix('Async')}.{name}`.":
+        yield from docstring(text)
 
 
 def with_setting_links(block: str, settings: set[str]) -> Iterator[str]:
