@@ -93,7 +93,7 @@ def rust_names() -> Iterator[str]:
 def c_names() -> Iterator[str]:
     """Each function, each struct with its fields, and the paths of the HTTP API that C can request."""
     header = re.sub(r"/\*.*?\*/", "", c_header.HEADER.read_text(), flags=re.DOTALL)
-    for name, body in re.findall(r"struct (\w+)\s*\{(.*?)\}", header, re.DOTALL):
+    for body, name in re.findall(r"struct \w* ?\{(.*?)\} (\w+);", header, re.DOTALL):
         yield " ".join([name, *re.findall(r"(\w+);", body)])
     for function in c_header.functions():
         yield f"{function.name}({', '.join(parameter.name for parameter in function.parameters)})"
