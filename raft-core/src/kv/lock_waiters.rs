@@ -1,8 +1,8 @@
 //! What the waiters in one process share about the queues of locks and elections.
 //!
-//! Keys are named after lease IDs, so only a listing of the whole queue shows who is ahead of a waiter. If each
-//! waiter listed it, they would together take time for the square of its length. So a waiter first waits for
-//! the last local waiter before it, and one listing serves all waiters that it shows.
+//! Keys are named after lease IDs, so only a listing of the whole queue shows who is ahead of a waiter. If
+//! each waiter listed it, they would together take time for the square of its length. So a waiter first waits
+//! for the last local waiter before it, and one listing serves all waiters that it shows.
 //!
 //! A waiter calls [`LockWaiters::next_read`], reads linearizably, and passes the result to
 //! [`LockWaiters::learn`], until that returns true.
