@@ -54,8 +54,8 @@ urlpatterns.append(path("long_task", send_long_task))
 """
 
 
-@pytest.fixture(scope="module")
-def python_image(engine: Engine) -> None:
+@pytest.fixture(scope="module", autouse=True)
+def _python_image(engine: Engine) -> None:
     """Docker pulls the Dockerfile's base image. Podman gets a substitute."""
     if isinstance(engine, Podman):
         dockerfile = (EXAMPLE / "Dockerfile").read_text()
@@ -64,7 +64,7 @@ def python_image(engine: Engine) -> None:
 
 
 @pytest.fixture
-def project(engine: Engine, python_image: None, tmp_path: Path) -> Iterator[ComposeProject]:
+def project(engine: Engine, tmp_path: Path) -> Iterator[ComposeProject]:
     require_tools("curl", "openssl")
     leftovers = shutil.ignore_patterns("*.whl", "secrets")
     directory = shutil.copytree(EXAMPLE, tmp_path / "project", ignore=leftovers)

@@ -9,13 +9,13 @@ from raft_harness.compose import ComposeProject
 from raft_harness.doc_runner import block_with
 from raft_harness.process import REPOSITORY, server_binary
 
-pytestmark = [pytest.mark.long, pytest.mark.deadline(900)]
+pytestmark = [pytest.mark.long, pytest.mark.deadline(900), pytest.mark.usefixtures("server_image")]
 
 NODES = ["node-0", "node-1", "node-2"]
 
 
 @pytest.fixture
-def project(engine, server_image, tmp_path):
+def project(engine, tmp_path):
     """Three nodes that the manual's commands have started, with the key `name`."""
     (tmp_path / "packaging").symlink_to(REPOSITORY / "packaging")
     created = ComposeProject(engine, tmp_path)
@@ -82,5 +82,6 @@ def test_a_second_container_cannot_open_the_volume_of_a_node(project):
     assert "process 1 of another container" in project.engine.logs(container)
 
 
-def test_the_smoke_test_of_a_release(engine, server_image, etcd_image):
+@pytest.mark.usefixtures("etcd_image")
+def test_the_smoke_test_of_a_release(engine):
     engine.run(REPOSITORY / "packaging/container/smoke-test")

@@ -10,7 +10,7 @@ from raft_harness.container_engine import Engine
 from raft_harness.debian_root import debian_root
 from raft_harness.process import REPOSITORY, server_binary
 
-# Unlike the server in a released image, this one is linked dynamically. So the context also gets its libraries.
+# Unlike the server in a released image, this one is linked dynamically. So the context gets its libraries.
 BUILD_WITH_LIBRARIES = """#!/bin/sh -e
 for context; do :; done
 cp --parents --dereference {libraries} "$context/root"
