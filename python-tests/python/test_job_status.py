@@ -187,6 +187,26 @@ def test_no_end_of_a_unique_job_leaves_a_key(node: RaftNode, queue: Queue) -> No
 
 
 @pytest.mark.full
+def test_a_cancelled_get_puts_a_job_back_with_its_key_and_attempts(node: RaftNode, queue: Queue) -> None:
+    job_id = queue.put(Report(1), unique="key")
+    queue.claim().release()
+    before = queue.job(job_id)
+
+    @dataclass
+    class Cancels(Report):
+        def __post_init__(self) -> None:
+            task = asyncio.current_task()
+            assert task is not None
+            task.cancel()
+
+    with pytest.raises(asyncio.CancelledError):
+        asyncio.run(AsyncQueue(node, "jobs").get(model=Cancels))
+    eventually(lambda: queue.counts().waiting, "it is put back")
+    assert queue.put(Report(2), unique="key") == job_id
+    assert queue.job(job_id) == before
+
+
+@pytest.mark.full
 def test_discarding_counts_unique_jobs_once(node: RaftNode, queue: Queue) -> None:
     for key in ("a", None, "b"):
         queue.put("sync", unique=key)

@@ -287,6 +287,16 @@ impl QueueCall {
         })
     }
 
+    /// The result is a [`RemovedJob`], or `None` if the claim was lost.
+    #[staticmethod]
+    fn remove(job: &Job) -> QueueCall {
+        let job = job.held();
+        QueueCall::plain(async move |_| match job {
+            Some(job) => Ok(job.remove().await?.map(RemovedJob::from)),
+            None => Ok(None),
+        })
+    }
+
     #[staticmethod]
     fn put_back(job: &RemovedJob) -> QueueCall {
         let job = Arc::clone(&job.0);

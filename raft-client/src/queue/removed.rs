@@ -10,10 +10,10 @@ use raft_core::kv::job_keys::ITEMS;
 use raft_core::kv::{Attach, Claim, Condition, Operation, Set, Transaction};
 use raft_fork::Process;
 
-use super::Queue;
 use super::settle::repeat_in_outage;
 use super::transactions::{nest, text};
 use super::write::{Detached, QueueWrite, TakenJob};
+use super::{Job, Queue};
 use crate::store::{Value, millis};
 
 /// A job that was removed from its queue. Dropping it puts it back, unless it was kept.
@@ -26,6 +26,15 @@ pub struct RemovedJob {
 }
 
 impl RemovedJob {
+    fn new(queue: Queue, job: TakenJob) -> RemovedJob {
+        RemovedJob {
+            queue: ProcessLocal::new(queue),
+            job,
+            is_settled: false.into(),
+            process: Process::here(),
+        }
+    }
+
     /// Returns its ID.
     #[must_use]
     pub fn id(&self) -> &str {
@@ -87,6 +96,15 @@ impl Drop for RemovedJob {
     }
 }
 
+impl Job {
+    /// Acknowledges the job, so that it can still be put back. Returns `None` if the claim was lost.
+    #[doc(hidden)]
+    pub async fn remove(&self) -> Result<Option<RemovedJob>, Failure> {
+        let is_removed = self.ack([]).await?;
+        Ok(is_removed.then(|| RemovedJob::new(self.delivery.queue.clone(), self.delivery.job.clone())))
+    }
+}
+
 impl Queue {
     /// Removes the oldest waiting job, and returns its value. The job is lost if this process then dies. It
     /// waits as [`Queue::claim`] does, and ignores `max_attempts`.
@@ -111,12 +129,7 @@ impl Queue {
                 // A key without its job blocks nothing, so the caller gets the job even if this fails.
                 let _ = Box::pin(queue.transact(&txn, None)).await;
             }
-            Ok(job.map(|job| RemovedJob {
-                queue: ProcessLocal::new(queue),
-                job,
-                is_settled: false.into(),
-                process: Process::here(),
-            }))
+            Ok(job.map(|job| RemovedJob::new(queue, job)))
         })?;
         removal.result().await
     }

@@ -43,7 +43,7 @@ pub(super) struct Outcome {
 }
 
 /// A job that a write has claimed or removed.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct TakenJob {
     pub(super) id: String,
     pub(super) value: Value,

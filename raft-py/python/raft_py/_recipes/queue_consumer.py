@@ -88,16 +88,11 @@ async def _try_get(
     (found,) = await _claim_batch(io, replace(queue, max_attempts=None), 1, deadline)
     try:
         value = _models.load(model, found.key, found.value())
-        is_removed, _ = await io.take_or_undo(found.acknowledge, partial(_put_back, io, found))
+        is_removed = await found.remove(io)
     except BaseException:
         await unclaim(io, [found])
         raise
     return RemovedItem(found.key, value) if is_removed else None
-
-
-async def _put_back(io: RecipeIo, found: Claim, acknowledged: tuple[bool, list[Claim]]) -> None:
-    if acknowledged[0]:
-        await io.send(requests.set_(found.key, found.value(), if_absent=True))
 
 
 class JobStream:
