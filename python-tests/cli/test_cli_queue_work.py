@@ -10,6 +10,7 @@ from raft_harness import TIMEOUT, MakeCluster, Process, eventually, procfs
 from raft_harness.cli import raft_server
 from raft_harness.cli_fixtures import Cli
 from raft_harness.ports import free_ports
+from raft_harness.releases import previous_server
 from raft_py import Queue, QueueCounts, RaftClient
 
 Work = Callable[..., Process]
@@ -195,6 +196,30 @@ def test_a_command_reports_its_progress(work: Work, client_cli: Cli, queue: Queu
     assert (waited.code, waited.out, "is still running" in waited.err) == (1, shown, True)
     assert worker.output() == ""
     assert "RAFT_JOB_ID is missing" in client_cli.run("queue", "report", "jobs", "50").one_line_error()
+
+
+@pytest.mark.long
+def test_a_command_reports_to_a_node_of_the_previous_release(work: Work, make_cluster: MakeCluster) -> None:
+    cluster = make_cluster(1)
+    cluster[0].binary = previous_server()
+    cli = Cli(cluster.start()[0])
+    cli.ok("queue", "put", "jobs", "1")
+    queue = f"{cli.command[0]} client queue"
+    worker = work(f"{queue} report jobs half && {queue} show jobs $RAFT_JOB_ID", "--once", cli=cli)
+    assert worker.wait() == 0, worker.output()
+    assert 'progress: "half"' in worker.output()
+
+
+@pytest.mark.full
+def test_the_id_of_a_unique_job_needs_no_leading_zeros(client_cli: Cli, client: RaftClient) -> None:
+    queue = Queue(client, "jobs", max_attempts=1)
+    job_id = queue.put(1, unique="key")
+    short = job_id.lstrip("0")
+    queue.claim().release()
+    assert client_cli.json("queue", "show", "jobs", short)["id"] == job_id
+    assert client_cli.json("queue", "retry", "jobs", short)["id"] == job_id
+    client_cli.ok("queue", "cancel", "jobs", short)
+    assert queue.job(job_id) is None
 
 
 @pytest.mark.full

@@ -38,6 +38,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use raft_common::api::job_queue::unique_key;
 use raft_common::failure::Failure;
 use raft_common::job_waits::QueueWaits;
 use raft_core::kv::job_keys::{is_job_id, job_id};
@@ -273,15 +274,17 @@ impl Queue {
     }
 }
 
-/// Accepts an ID, or its number without the padding.
-fn parse_id(id: &str) -> Result<String, Failure> {
+/// Accepts an ID, also without its leading zeros.
+#[doc(hidden)]
+pub fn parse_id(id: &str) -> Result<String, Failure> {
     if is_job_id(id.as_bytes()) {
         return Ok(id.to_owned());
     }
-    let number = id.parse().ok().filter(|_| id.bytes().all(|byte| byte.is_ascii_digit()));
+    let (digits, suffix) = id.split_at(id.bytes().take_while(u8::is_ascii_digit).count());
+    let padded = digits.parse().ok().map(|number| job_id(number) + suffix);
     let invalid =
         || Failure::bad_request(format!("{id:?} is not the ID of a job: pass what put() has returned"));
-    number.map(job_id).ok_or_else(invalid)
+    padded.filter(|padded| suffix.is_empty() || unique_key("", padded).is_some()).ok_or_else(invalid)
 }
 
 impl fmt::Debug for Queue {

@@ -4,10 +4,11 @@ use std::ffi::OsString;
 use std::time::Duration;
 
 use clap::Args;
+use raft_node::queue::steps::{RemoteClaim, check_name};
 use raft_node::queue::{JobInfo, JobState, PutOptions, QueueOptions};
-use raft_node::store::{Request, Store};
-use raft_node::value::{BytesAs, string_to_json, to_json};
-use serde_json::{Value as Json, json};
+use raft_node::store::Store;
+use raft_node::value::string_to_json;
+use serde_json::json;
 
 use super::args::OutputFormat;
 use super::leased_job::TOKEN_VARIABLE;
@@ -142,14 +143,9 @@ pub(super) async fn report(store: &Store, arguments: ValueArgs) -> Result<(), Fa
     let token = std::env::var(TOKEN_VARIABLE).ok().and_then(|token| token.parse::<u64>().ok());
     let token = token.ok_or_else(|| is_unset(TOKEN_VARIABLE))?;
     let progress = input.read(value)?.parse("the progress", input.value_type(), None)?;
-    let json = &format!(
-        r#"{{"queue":{},"id":{},"token":{token},"progress":{}}}"#,
-        string_to_json(&queue),
-        string_to_json(&id),
-        to_json(&progress, BytesAs::Base64),
-    );
-    let response = store.request(Request::Post { path: "/api/queues/report", json }).await?;
-    if serde_json::from_str::<Json>(&response).is_ok_and(|response| response["succeeded"] == true) {
+    check_name(&queue)?;
+    let claim = RemoteClaim::new(store.queue(&queue, QueueOptions::default()), &id, token)?;
+    if claim.report(progress).await? {
         return Ok(());
     }
     Err(Failure::general(format!("{} is no longer held: stop its work", describe(&queue, &id))))
