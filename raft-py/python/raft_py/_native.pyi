@@ -45,6 +45,7 @@ __all__ = [
     "holder_json",
     "import_helpers",
     "leave",
+    "list_items",
     "main",
     "names_holder",
     "process_name",
