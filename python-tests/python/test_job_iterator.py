@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 from raft_harness import TIMEOUT, eventually
-from raft_harness.node_metrics import committed_writes
+from raft_harness.node_metrics import UNRENEWED_TTL, committed_writes
 from raft_harness.python_binding import run, solo
 from raft_py import (
     AsyncQueue,
@@ -36,7 +36,7 @@ def node() -> Iterator[RaftNode]:
 
 
 def filled(client: RaftNode | RaftClient, values: Any, **settings: Any) -> Queue:
-    queue = Queue(client, "jobs", ttl=HOUR, **settings)
+    queue = Queue(client, "jobs", ttl=UNRENEWED_TTL, **settings)
     queue.put_many(values)
     return queue
 

@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 from raft_harness import TIMEOUT, eventually
-from raft_harness.node_metrics import ROOT_TOKEN, committed_writes, metric
+from raft_harness.node_metrics import ROOT_TOKEN, UNRENEWED_TTL, committed_writes, metric
 from raft_harness.python_binding import run, running, solo
 from raft_harness.seeds import seed
 from raft_py import (
@@ -82,7 +82,7 @@ def test_a_job_takes_three_requests_and_three_writes(node: RaftNode, delayed: in
         requests, writes = cost(node)
         for n in range(10):
             Queue(client, "jobs", ttl=HOUR).put(n)
-            assert take(Queue(client, "jobs", ttl=HOUR)) == n
+            assert take(Queue(client, "jobs", ttl=UNRENEWED_TTL)) == n
         assert cost(node) == (requests + 30, writes + 30)
     assert len(node._calls().request("GET", "/api/leases", "")["leases"]) == delayed
 
@@ -120,7 +120,7 @@ def test_a_job_wakes_few_of_the_idle_consumers(node: RaftNode, method: str) -> N
 
     with ThreadPoolExecutor(20) as pool, contextlib.ExitStack() as stack:
         for _ in range(20):
-            pool.submit(consume, Queue(stack.enter_context(connect(node)), "jobs", ttl=HOUR))
+            pool.submit(consume, Queue(stack.enter_context(connect(node)), "jobs", ttl=UNRENEWED_TTL))
         wait_for_waiters(node, 20)
         _, before = cost(node)
         for n in range(20):

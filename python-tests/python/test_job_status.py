@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 from raft_harness import TIMEOUT, Cluster, eventually
-from raft_harness.node_metrics import committed_writes, metric
+from raft_harness.node_metrics import UNRENEWED_TTL, committed_writes, metric
 from raft_harness.proxy import ThrottlingProxy
 from raft_harness.python_binding import run, solo_at_version
 from raft_py import (
@@ -310,7 +310,7 @@ def test_only_the_jobs_that_use_a_feature_pay_for_it() -> None:
         RecordingProxy(node.port, 1e9) as proxy,
         RaftClient([f"127.0.0.1:{proxy.port}"], timeout=TIMEOUT) as client,
     ):
-        queue = Queue(client, "jobs", ttl=HOUR)
+        queue = Queue(client, "jobs", ttl=UNRENEWED_TTL)
         queue.put("opens the session")
         queue.get()
 

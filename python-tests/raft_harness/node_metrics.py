@@ -7,6 +7,8 @@ from raft_py import RaftNode
 from raft_harness import Http
 
 ROOT_TOKEN = "r" * 32
+# Renewals count as writes. All are due on one schedule, so a new lease of an hour may be renewed at once.
+UNRENEWED_TTL = 10 * 365 * 24 * 3600
 
 
 def metric(node: RaftNode, name: str, label: str = "") -> float:

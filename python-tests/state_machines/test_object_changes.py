@@ -61,6 +61,14 @@ def followed(request, tmp_path):
             yield proxy, client.close
 
 
+@pytest.fixture
+def _only_notifications(monkeypatch):
+    """A loop also looks by itself at intervals, which would hide a lost notification."""
+    monkeypatch.setattr("raft_py._kv.changes.RENEWAL_SECONDS", 2 * TIMEOUT)
+    monkeypatch.setattr("raft_py._kv.changes._MAX_BLOCKING_SECONDS", 2 * TIMEOUT)
+    monkeypatch.setattr(change_poller, "_LINGER_SECONDS", 3 * TIMEOUT)
+
+
 def follow(it, seen):
     for _ in changes(it):
         seen.append(it.get())
@@ -75,6 +83,7 @@ def until_quiet(loop):
         pass
 
 
+@pytest.mark.usefixtures("_only_notifications")
 def test_threads_see_each_final_state_and_end_with_a_stop(followed):
     it, stop = followed
     seen = [[] for _ in range(5)]
@@ -83,13 +92,13 @@ def test_threads_see_each_final_state_and_end_with_a_stop(followed):
         try:
             for value in range(1, 4):
                 it.add(1)
-                # Less than the interval at which a loop looks by itself.
-                eventually(lambda value=value: all(value in own for own in seen), "all have seen it", 8)
+                eventually(lambda value=value: all(value in own for own in seen), "all have seen it")
         finally:
             stop()
-        assert all(isinstance(loop.exception(8), NotRunningError) for loop in loops)
+        assert all(isinstance(loop.exception(TIMEOUT), NotRunningError) for loop in loops)
 
 
+@pytest.mark.usefixtures("_only_notifications")
 def test_tasks_see_a_change_and_lose_none_to_a_cancellation(followed):
     it, _ = followed
 
@@ -107,7 +116,7 @@ def test_tasks_see_a_change_and_lose_none_to_a_cancellation(followed):
         await asyncio.sleep(0.05)
         cancelled.cancel()
         await call_async(it.add, 1)
-        await asyncio.wait_for(asyncio.gather(*tasks), 8)
+        await asyncio.wait_for(asyncio.gather(*tasks), TIMEOUT)
         assert await loop.__anext__()
 
     asyncio.run(main())
