@@ -2,7 +2,7 @@
 
 use raft_common::api::http::ApiResponse;
 use raft_common::api::http::ProxyRequest;
-use raft_common::api::protocol::is_for_operators;
+use raft_common::api::protocol::lacks_session_and_consistency;
 
 use super::api_request::{ApiRequest, Idempotency};
 use super::{Client, ClientError, Token};
@@ -26,7 +26,7 @@ impl Client {
     #[doc(hidden)]
     pub async fn relay(&self, relay: ProxyRequest) -> Result<ApiResponse, ClientError> {
         let client = self.with_timeout(relay.timeout.unwrap_or(self.timeout));
-        if is_for_operators(&relay.target) {
+        if lacks_session_and_consistency(&relay.target) {
             return client.send_admin_bytes(relay.method, relay.target, relay.body).await;
         }
         let request = ApiRequest::new(relay.method, relay.target, relay.content_type, relay.body);

@@ -44,38 +44,41 @@ impl Client {
     }
 
     /// See `Backend::write_json` for `on_timeout`.
-    pub(super) async fn write_reporting(
+    #[expect(clippy::manual_async_fn, reason = "the state of an `async fn` has each argument twice")]
+    pub(super) fn write_reporting(
         &self,
         retry: &RetryState,
         request: ApiRequest<'static>,
         on_timeout: Option<OnTimeout<'_>>,
-    ) -> Result<ApiResponse, ClientError> {
-        let endpoints = &self.shared.endpoints;
-        for _ in 0..MAX_SESSIONS_PER_WRITE {
-            let sequence = match self.shared.sessions.next() {
-                Some(sequence) => sequence,
-                None => Box::pin(self.await_session(retry)).await?,
-            };
-            let request =
-                ApiRequest { idempotency: Some(Idempotency::Sequenced(&sequence)), ..request.clone() };
-            let outcome = match on_timeout {
-                None => endpoints.call(&request, retry).await?,
-                Some(report) => Box::pin(self.await_outcome(&request, retry, report)).await?,
-            };
-            match outcome {
-                CallOutcome::Response(response) => {
-                    endpoints.await_first_discovery(retry.deadline).await;
-                    endpoints.discover_in_background();
-                    if let Some(local) = endpoints.local.get() {
-                        local.record_write();
+    ) -> impl Future<Output = Result<ApiResponse, ClientError>> {
+        async move {
+            let endpoints = &self.shared.endpoints;
+            for _ in 0..MAX_SESSIONS_PER_WRITE {
+                let sequence = match self.shared.sessions.next() {
+                    Some(sequence) => sequence,
+                    None => Box::pin(self.await_session(retry)).await?,
+                };
+                let request =
+                    ApiRequest { idempotency: Some(Idempotency::Sequenced(&sequence)), ..request.clone() };
+                let outcome = match on_timeout {
+                    None => endpoints.call(&request, retry).await?,
+                    Some(report) => Box::pin(self.await_outcome(&request, retry, report)).await?,
+                };
+                match outcome {
+                    CallOutcome::Response(response) => {
+                        endpoints.await_first_discovery(retry.deadline).await;
+                        endpoints.discover_in_background();
+                        if let Some(local) = endpoints.local.get() {
+                            local.record_write();
+                        }
+                        return Ok(response);
                     }
-                    return Ok(response);
+                    CallOutcome::SessionExpired => self.shared.sessions.forget(&sequence),
                 }
-                CallOutcome::SessionExpired => self.shared.sessions.forget(&sequence),
             }
+            let detail = "the cluster forgets this client's session as soon as it is opened".to_owned();
+            Err(ClientError::problem(409, "conflict", Some(FailureReason::SessionExpired), detail))
         }
-        let detail = "the cluster forgets this client's session as soon as it is opened".to_owned();
-        Err(ClientError::problem(409, "conflict", Some(FailureReason::SessionExpired), detail))
     }
 
     /// Sends a write. If its outcome is unknown at the timeout, reports that, and repeats it until a node

@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use hyper::Method;
 use raft_common::api::http::parts_of;
-use raft_common::api::protocol::is_for_operators;
+use raft_common::api::protocol::lacks_session_and_consistency;
 use raft_common::api::requests::transaction_body;
 use raft_common::api::{Changes, Deleted, Item, Request, Value, WatchRequest, Written};
 use raft_common::backend::{
@@ -209,7 +209,7 @@ impl Backend for HttpBackend {
             let (method, path, json) = parts_of(request);
             let target = wire::target(path)?;
             let body = Bytes::copy_from_slice(json.as_bytes());
-            let response = match (&method, is_for_operators(path)) {
+            let response = match (&method, lacks_session_and_consistency(path)) {
                 (&Method::GET, true) => client.send(&ApiRequest::report(target)).await?,
                 (&Method::GET, false) => {
                     let separator = if path.contains('?') { '&' } else { '?' };

@@ -65,12 +65,16 @@ pub const HTTP2_UPGRADE_PROTOCOL: &str = "raft-http2";
 /// that a proxy which passes only that prefix, or only health checks, does not pass it.
 pub const MULTIPLEX_PATH: &str = "/multiplex";
 
-/// Whether a request is about the cluster, and not about the store. Such reads have no consistency, and such
-/// writes have no number in a session. A test compares this with the table of routes.
-pub fn is_for_operators(target: &str) -> bool {
-    let name = target.split(['/', '?']).nth(2).unwrap_or_default();
+/// Whether a read has no consistency, or a write has no number in a session. Such a request is about the
+/// cluster, or takes several steps. A test compares this with the table of routes.
+pub fn lacks_session_and_consistency(target: &str) -> bool {
+    let path = target.split('?').next().unwrap_or_default();
+    let has_steps =
+        matches!(path.strip_prefix("/api/queues/"), Some("failed/all" | "job" | "release" | "report"));
+    let name = path.split('/').nth(2).unwrap_or_default();
     let is_report = matches!(name, "status" | "why" | "quota" | "history");
     is_report
+        || has_steps
         || matches!(
             name,
             "members" | "transfer" | "snapshot" | "objects" | "repair" | "tokens" | "bump_revision"

@@ -94,7 +94,7 @@ pub(crate) fn pages(method: &Method, path: &str) -> Option<CorsAccess> {
 
 #[cfg(test)]
 mod tests {
-    use raft_common::api::protocol::is_for_operators;
+    use raft_common::api::protocol::lacks_session_and_consistency;
 
     use super::*;
     use crate::server::endpoints::route::{RouteFlag, RouteHandler};
@@ -149,7 +149,7 @@ mod tests {
             // Clients give a revocation an idempotency key of its own.
             let has_session = route.is(RouteFlag::Numbered) && route.path != "/api/tokens/{name}";
             let is_about_store = has_session || route.params.contains(&Param::Consistency);
-            assert_eq!(is_for_operators(route.path), !is_about_store, "{}", route.path);
+            assert_eq!(lacks_session_and_consistency(route.path), !is_about_store, "{}", route.path);
         }
     }
 
