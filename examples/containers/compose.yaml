@@ -3,6 +3,7 @@ x-container: &container
   read_only: true
   tmpfs: [/tmp]
   restart: unless-stopped
+  stop_grace_period: 30s  # Without it, Podman 4 kills a container at once.
 
 x-application: &application
   <<: *container

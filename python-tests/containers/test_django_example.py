@@ -233,9 +233,8 @@ def test_three_servers_keep_running_through_deployments_and_any_one_can_be_down(
             deploy(project)
             project.shell("docker compose up --detach")  # Unlike a deployment, this starts the server.
     # The application's first endpoint accepts connections, but does not respond.
-    project.shell("docker compose pause raft")
-    deploy(project)
-    project.shell("docker compose unpause raft")
+    with project.paused("raft"):
+        deploy(project)
     for server in SERVERS:
         project.disconnect(server)
         check_application(project)

@@ -2,6 +2,8 @@
 
 import json
 import shlex
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 from raft_harness.container_engine import Engine
@@ -36,6 +38,14 @@ class ComposeProject:
         """Kills a service's container, and removes it."""
         self.engine.docker("kill", self.container(service))
         self.engine.docker("rm", "--force", self.container(service))
+
+    @contextmanager
+    def paused(self, service: str) -> Iterator[None]:
+        self.engine.docker("pause", self.container(service))
+        try:
+            yield
+        finally:
+            self.engine.docker("unpause", self.container(service))
 
     def disconnect(self, service: str) -> None:
         self.engine.docker("network", "disconnect", self._network, self.container(service))
