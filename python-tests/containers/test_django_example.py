@@ -41,7 +41,10 @@ def long_task(name):
     while not STOPPING.exists():
         time.sleep(0.1)
     time.sleep(2)
-    cache.set(name, "finished", timeout=None)
+    try:
+        cache.set(name, "finished", timeout=None)
+    except Exception as error:  # The worker's log is removed with its container.
+        pathlib.Path("/database/runs").write_text(repr(error))
 """
 LONG_TASK_VIEW = """
 from mysite.celery import long_task
@@ -148,7 +151,8 @@ def task_runs_once(project: ComposeProject) -> Iterator[None]:
     expect(project, f"{CURL}/long_task -X POST -d name={name}", "sent")
     eventually(lambda: name in project.shell(read_runs), "the task runs", interval=0.5)
     yield
-    assert name in project.shell("docker compose exec web raft-server client keys cache/")
+    keys = project.shell("docker compose exec web raft-server client keys cache/")
+    assert name in keys, project.shell(read_runs)
     # A task that the old worker has not acknowledged is still in the queue, and would run again.
     eventually(lambda: is_queue_empty(project), "the task has left the queue", interval=0.5)
     assert project.shell(read_runs).count(name) == 1
