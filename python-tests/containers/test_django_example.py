@@ -254,10 +254,10 @@ def test_three_servers_keep_running_through_deployments_and_any_one_can_be_down(
 
     release_wheel(project)
     deploy(project)
-    *upgrades, (last,) = steps("Upgrade the servers")
+    *upgrades, last = steps("Upgrade the servers")
     for server, (command,) in zip(SERVERS, upgrades, strict=True):
         with replaces_only(project, [server]):
             project.shell(command)
         check_application(project)
-    with replaces_only(project, []):
-        project.shell(last)
+    assert [last] == steps("Deploy the application")
+    deploy(project)
