@@ -104,6 +104,12 @@ def test_only_the_exact_default_is_omitted(given, sent):
     assert repr(signature_of(order).added.without_defaults(*given)) == repr(sent)
 
 
+def test_a_keyword_can_be_added_after_variable_arguments():
+    hold = replicated(added={"gift": 2})(lambda _self, _user, *seats, gift=None: (seats, gift))
+    arguments = ("ann", 1, None)
+    assert signature_of(hold).added.without_defaults(arguments, {"gift": None}) == (arguments, {})
+
+
 def test_each_version_has_its_own_parameters():
     added = signature_of(order).added
     assert added.earlier_signature(1).names == ["item"]

@@ -51,7 +51,8 @@ class AddedParameters:
     ) -> tuple[Sequence[Any], Mapping[str, Any]]:
         """Returns the arguments to send."""
         count = len(arguments)
-        while count and self._is_default(self._positional[count - 1], arguments[count - 1]):
+        last = len(self._positional)  # Later arguments belong to `*args`.
+        while 0 < count <= last and self._is_default(self._positional[count - 1], arguments[count - 1]):
             count -= 1
         kept = {name: value for name, value in named.items() if not self._is_default(name, value)}
         return arguments[:count], kept
