@@ -6,6 +6,8 @@ import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
+from datetime import timedelta
+from decimal import Decimal
 
 import pytest
 from raft_harness import TIMEOUT, eventually
@@ -142,8 +144,10 @@ def test_bad_arguments_are_refused():
     for timeout in (-1, float("nan")):
         with pytest.raises(BadRequestError, match="timeout is"):
             changes(it, timeout=timeout)
+    with pytest.raises(TypeError, match="timeout is a timedelta: it must be a number of seconds"):
+        changes(it, timeout=timedelta(seconds=1))
     with pytest.raises(NotRunningError, match="call start"):
-        next(changes(it))
+        next(changes(it, timeout=Decimal(1)))
     assert not node.is_running
 
 

@@ -12,6 +12,7 @@ import time
 from raft_py import _interpreter_exit
 from raft_py._errors import BadRequestError, ConfigError, NotRunningError
 from raft_py._kv import greenlets
+from raft_py._kv.requests import checked_seconds
 from raft_py._objects.change_poller import RENEWAL_SECONDS, ChangePoller, poller_of
 from raft_py._objects.change_signal import ChangeSignal
 from raft_py._objects.replicated import binding_of, check_may_wait, proxy_of
@@ -52,9 +53,10 @@ def changes(shared: object, *, timeout: float | None = None) -> Changes:
             f"no node or client has this {type(shared).__name__}: use the object that it was given, not a "
             "part or a copy of it"
         )
-    if timeout is not None and not timeout >= 0:
+    seconds = math.inf if timeout is None else float(checked_seconds("timeout", timeout))
+    if not seconds >= 0:
         raise BadRequestError(f"timeout is {timeout!r}: give a number of seconds from 0, or None")
-    return Changes(shared, math.inf if timeout is None else timeout)
+    return Changes(shared, seconds)
 
 
 class Changes:
