@@ -246,6 +246,24 @@ def test_a_wrong_time_is_reported_and_other_timers_run(caplog, name, at, problem
     assert "wrong" not in bell.rings
 
 
+@pytest.mark.full
+def test_a_failing_time_is_reported_again_and_read_without_a_change(caplog, monkeypatch):
+    is_repaired = threading.Event()
+
+    class Unreadable(Bell):
+        def next_ring(self):
+            if self.due and not is_repaired.is_set():
+                raise OSError("too many open files")
+            return self.due
+
+    monkeypatch.setattr(timers, "_WARNING_SECONDS", 0.5)
+    with solo(state_machine=(bell := Unreadable())):
+        bell.arm(0)
+        eventually(lambda: len(timer_warnings(caplog)) >= 2, "the node warns again")
+        is_repaired.set()
+        eventually(bell.count, "the timer has run")
+
+
 @pytest.mark.parametrize("at", ["due", PAST, property(lambda _: PAST), lambda: PAST, lambda _, _seat: PAST])
 def test_at_must_be_a_method_without_arguments(at):
     with pytest.raises(TypeError, match="give a plain method that takes only self"):

@@ -37,6 +37,8 @@ _FIRST_RETRY_SECONDS = 1.0
 _MAX_RETRY_SECONDS = 60.0
 # After so many calls for one time, the node warns. It does not slow down, because a backlog looks the same.
 _MANY_CALLS = 100
+# How often a lasting problem is logged.
+_WARNING_SECONDS = 60.0
 # How long `paused` waits for calls in flight.
 _MAX_CALL_SECONDS = 10.0
 
@@ -124,6 +126,8 @@ class _TimerCaller:
         """How many calls this node has made for that time."""
         self._backoff = 0.0
         self._retry_at = 0.0
+        self._next_warnings: dict[str, float] = {}
+        """When each kind of problem may be logged again."""
 
     def wait(self, wait: _Wait) -> None:
         """Blocks the thread until the next step."""
@@ -156,7 +160,7 @@ class _TimerCaller:
         self._seen = self._host.changed.count
         query = {**self._call, "proxy": "due"}
         reading = TimerReading(*run_blocking(node.query(Mode.BLOCKING, query, self._host.on, "stale", None)))
-        self._is_current = True
+        self._is_current = reading.problem is None  # A failure may end without a change of the state.
         if reading.problem is not None:
             self._warn("at", f"cannot run, because its function `at` {reading.problem}")
         due = math.inf if reading.due is None else reading.due
@@ -183,5 +187,8 @@ class _TimerCaller:
             self._warn("calls", f"was called {_MANY_CALLS} times for one time: {advice}")
 
     def _warn(self, kind: str, problem: str) -> None:
+        if (now := time.monotonic()) < self._next_warnings.get(kind, now):
+            return
+        self._next_warnings[kind] = now + _WARNING_SECONDS
         timer = f"The timer {self._call.get('on', self._host.name)}.{self._call['call']}()"
-        warn_in_background(f"{timer} {problem}", once=f"{timer} {kind}", is_visible=True)
+        warn_in_background(f"{timer} {problem}", is_visible=True)
