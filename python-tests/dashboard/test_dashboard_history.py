@@ -49,6 +49,27 @@ def test_a_revision_of_the_previous_cluster_allows_no_write(
     assert dashboard.submit("set", "k", "mine") == "“k” has changed since you read it"
 
 
+def test_a_key_is_not_attached_to_a_lease_that_has_the_id_of_one_in_the_previous_cluster(
+    make_cluster: MakeCluster, open_dashboard: OpenDashboard
+) -> None:
+    cluster = make_cluster(1, arguments=["--ephemeral"]).start()
+    node = cluster[0]
+    node.http.post("/api/leases", {"lease": 5, "ttl_ms": 600_000}).ok()
+    node.http.post("/api/set", {"key": "k", "value": "old", "lease": 5}).ok()
+    dashboard = open_dashboard(node, view="keys?key=k")
+    expect(dashboard.find("#value")).to_have_value("old")
+    cluster.kill_all()
+    cluster.start()
+    node.http.post("/api/leases", {"lease": 5, "ttl_ms": 60_000}).ok()
+    expect(dashboard.find("#cluster-id")).to_have_attribute("title", node.status()["cluster_id"])
+    assert dashboard.submit("set", "k", "mine") == "“k” has changed since you read it"
+    dashboard.page.get_by_role("button", name="Overwrite").click()
+    expect(dashboard.find("#outcome")).to_contain_text("Committed")
+    (item,) = node.http.get("/api/dashboard/contents").ok()["items"]
+    assert item["lease"] != "5"
+    assert item["ttl_ms"] == 600_000
+
+
 def test_an_outage_begins_when_the_leader_dies(
     make_cluster: MakeCluster, open_dashboard: OpenDashboard
 ) -> None:

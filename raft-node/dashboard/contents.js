@@ -114,7 +114,7 @@ export class Contents {
 
   /** Drops what was read from a cluster that another one has replaced. */
   forgetCluster() {
-    this.#operations.forgetRevisions();
+    this.#operations.forgetCluster();
     this.#clear();
     this.#turn();
   }

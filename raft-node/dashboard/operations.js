@@ -134,10 +134,12 @@ export class Operations {
     });
   }
 
-  /** Another cluster has replaced the one that was read, and uses its revisions for other values. The user's text stays. */
-  forgetRevisions() {
+  /** Another cluster has replaced the one that was read, and reuses its revisions and lease IDs. The text and the TTL stay. */
+  forgetCluster() {
     this.#dismiss();
-    if (this.#seen?.revision) this.#seen.revision = 0;
+    if (!this.#seen?.revision) return;
+    const ttlMs = this.#seen.lease?.ttlMs;
+    this.#seen = { key: this.#seen.key, revision: 0, lease: ttlMs === undefined ? null : { ttlMs } };
   }
 
   /** Runs `action`, but asks first if it would discard the user's text. */
