@@ -18,7 +18,6 @@ from typing import Any, NamedTuple
 
 import pydantic
 from raft_py import replicated
-from raft_py._objects.sorted_items import SortedItems
 from raft_py.batteries import ReplDict, ReplPriorityQueue, ReplQueue, ReplSet
 
 
@@ -226,8 +225,6 @@ def describe(value: Any, seen: dict[int, tuple[int, Any]]) -> Any:
     """Returns all that a program can tell of a value: its types, its content, and which parts are shared."""
     kind = type(value)
     options = getattr(kind, "__dataclass_params__", None)
-    if kind is SortedItems:
-        return _describe_items(list(value), seen)
     if kind in (tuple, frozenset):
         return kind.__name__, _describe_items(value, seen)
     if (
