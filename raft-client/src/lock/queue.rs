@@ -139,8 +139,10 @@ impl Contender<'_> {
                 Some(position) if has_time => {
                     self.await_change(&queue[position - 1], &queue[position], revision).await;
                 }
+                // The time ran out during the read. The next one finds the holder.
+                Some(_) if !has_holder => {}
                 Some(_) => {
-                    let holder = if has_holder { queue[0].key_str() } else { "another caller".into() };
+                    let holder = queue[0].key_str();
                     let message = format!("the lock {} is held by {holder}: retry later", self.name);
                     return Err(Failure::new(FailureCode::Conflict, message));
                 }
@@ -154,7 +156,7 @@ impl Contender<'_> {
         let mut on_outage = self.options.on_outage.as_ref();
         loop {
             let permit = self.read_permit().await;
-            let listed = waiter.read(self.request_timeout()).await;
+            let listed = waiter.read(self.request_timeout(), self.remaining().is_zero()).await;
             drop(permit);
             match listed {
                 Err(failure) if self.may_retry(&failure) => {

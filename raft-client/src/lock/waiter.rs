@@ -37,11 +37,12 @@ impl<'a> Waiter<'a> {
     }
 
     /// Reads as little of the queue as possible. Each request has this timeout.
-    pub(super) async fn read(&self, timeout: Duration) -> Result<QueueView, Failure> {
+    pub(super) async fn read(&self, timeout: Duration, needs_holder: bool) -> Result<QueueView, Failure> {
         let store = self.store.with_timeout(timeout).with_consistency(Consistency::Linearizable);
         let name = self.name.as_bytes();
+        let next_read = if needs_holder { LockWaiters::next_read_of_holder } else { LockWaiters::next_read };
         loop {
-            let read = self.shared(|waiters| waiters.next_read(name, &self.own));
+            let read = self.shared(|waiters| next_read(waiters, name, &self.own));
             let (contenders, revision) = match &read {
                 QueueRead::All => contenders(&store, self.name, false).await?,
                 QueueRead::Keys { earlier, .. } => {
@@ -52,7 +53,11 @@ impl<'a> Waiter<'a> {
             };
             let found = contenders.iter().map(Contender::of).collect();
             if self.shared(|waiters| waiters.learn(name, &self.own, &read, found)) {
-                return Ok(QueueView { contenders, has_holder: read.finds_holder(), revision });
+                return Ok(QueueView {
+                    contenders,
+                    has_holder: needs_holder || read.finds_holder(),
+                    revision,
+                });
             }
         }
     }

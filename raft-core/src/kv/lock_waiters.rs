@@ -130,6 +130,15 @@ impl LockWaiters {
         QueueRead::All
     }
 
+    /// As [`LockWaiters::next_read`], for a waiter that gives up. If the result decides, the oldest contender
+    /// in it holds the lock.
+    #[must_use]
+    pub fn next_read_of_holder(&self, name: &[u8], own: &Contender) -> QueueRead {
+        let listed = self.0.get(name).into_iter().flat_map(|queue| queue.listed.range(..own));
+        let earlier: Vec<Contender> = listed.take(WINDOW).cloned().collect();
+        if earlier.is_empty() { QueueRead::All } else { QueueRead::Keys { earlier, is_complete: false } }
+    }
+
     /// Takes the contenders that a read has found. Returns whether they decide what the waiter does next: its
     /// key is missing, is the oldest of the queue, or follows another one.
     #[must_use]
@@ -260,16 +269,24 @@ mod tests {
                     }
                     4 | 5 if !local.is_empty() => {
                         let own: Contender = which.get(&local).clone();
-                        let read = lock.waiters.next_read(b"l", &own);
+                        let gives_up = step == 5;
+                        let read = if gives_up {
+                            lock.waiters.next_read_of_holder(b"l", &own)
+                        } else {
+                            lock.waiters.next_read(b"l", &own)
+                        };
                         let found = lock.read(&own, &read);
-                        let was_first = lock.queue.first() == Some(&own);
-                        in_flight.push((own, read, found, was_first));
+                        in_flight.push((own, read, found, lock.queue.first().cloned(), gives_up));
                     }
                     6 if !in_flight.is_empty() => {
-                        let (own, read, found, was_first) = in_flight.remove(which.index(in_flight.len()));
+                        let arrived = in_flight.remove(which.index(in_flight.len()));
+                        let (own, read, found, holder, gives_up) = arrived;
                         let is_first = found.first() == Some(&own);
-                        if lock.waiters.learn(b"l", &own, &read, found) {
-                            prop_assert_eq!(is_first, was_first);
+                        if lock.waiters.learn(b"l", &own, &read, found.clone()) {
+                            prop_assert_eq!(is_first, holder.as_ref() == Some(&own));
+                            if (gives_up || read.finds_holder()) && found.contains(&own) {
+                                prop_assert_eq!(found.first(), holder.as_ref());
+                            }
                             if is_first && local.contains(&own) {
                                 local.retain(|other| *other != own);
                                 lock.queue.remove(&own);

@@ -229,6 +229,7 @@ fn many_waiters_of_several_clients_get_the_lock_in_order() {
     wait_for_queue(&node, expected.len() + 1);
     let refused = runtime.block_on(stores[1].lock("l", once())).unwrap_err();
     assert_eq!(refused.code, FailureCode::Conflict);
+    assert!(refused.message.contains(&format!("held by {}:", holder.key())), "{refused}");
     drop(holder);
     for n in &expected {
         runtime.block_on(&mut waiters[*n]).unwrap();
