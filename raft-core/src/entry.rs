@@ -143,9 +143,8 @@ impl ClientId {
 impl TryFrom<Bytes> for ClientId {
     type Error = InvalidClientId;
     fn try_from(name: Bytes) -> Result<ClientId, InvalidClientId> {
-        // Unlike `all`, this checks many bytes at once. Followers run it for each entry.
-        let is_printable = || name.iter().fold(true, |all, byte| all & (b' '..=b'~').contains(byte));
-        let valid = (1..=Self::MAX_LEN).contains(&name.len()) && is_printable();
+        let valid =
+            (1..=Self::MAX_LEN).contains(&name.len()) && name.iter().all(|b| (b' '..=b'~').contains(b));
         if valid { Ok(ClientId(name)) } else { Err(InvalidClientId) }
     }
 }

@@ -329,8 +329,8 @@ impl Sessions {
 
     fn touch(&mut self, index: LogIndex, client: &ClientId) -> Option<&mut Session> {
         let (used, session) = self.sessions.get_mut(client)?;
-        let client = self.by_use.remove(used).unwrap_or_else(|| client.clone());
-        self.by_use.insert(index, client);
+        self.by_use.remove(used);
+        self.by_use.insert(index, client.clone());
         *used = index;
         Some(session)
     }
