@@ -1,5 +1,6 @@
 """`GET /api/changes`. raft-node/src/embedded/tests/object_changes.rs has its limits and its failover."""
 
+import shutil
 import threading
 from collections.abc import Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
@@ -9,9 +10,11 @@ from typing import Any
 
 import pytest
 from raft_harness import TIMEOUT, eventually
+from raft_harness.cli import raft_server
 from raft_harness.http import Http
 from raft_harness.ports import free_ports
 from raft_py import RaftNode, replicated
+from raft_py.batteries import ReplCounter
 from raft_py.database import Database
 
 ROOT = "root-token-of-this-test-0123456789abcdef"
@@ -107,3 +110,31 @@ def test_bad_parameters_are_refused_and_a_stop_ends_a_wait(service: Service) -> 
     wait = service.begin_wait(service.changes().ok()["revision"])
     service.node.stop()
     assert wait.result(TIMEOUT).code == "shutting_down"
+
+
+def test_a_recovery_that_loses_a_command_is_a_change(tmp_path):
+    (port,) = free_ports(1)
+
+    def start(directory, counter):
+        return RaftNode("a", port, single=True, data_dir=tmp_path / directory, shared={"it": counter})
+
+    def revision(query=""):
+        with closing(Http("127.0.0.1", port)) as http:
+            return http.request("GET", f"/api/changes?on=it&{query}").ok()["revision"]
+
+    with start("data", counter := ReplCounter()):
+        counter.add(1)
+    shutil.copytree(tmp_path / "data", tmp_path / "image")
+    with start("data", counter := ReplCounter()):
+        counter.add(1)
+        lost = revision()
+    arguments = ["--data-dir", tmp_path / "image", "--peers", f"a=127.0.0.1:{port}", "--force", "--yes"]
+    assert raft_server("recover", *arguments).code == 0
+    with start("image", counter := ReplCounter()) as node:
+        for number in range(lost):  # The log now reaches the lost command's index again.
+            node["other"] = number
+        recovered = revision(f"after={lost}")
+        assert recovered > lost
+        assert revision(f"after={recovered}") == recovered
+        counter.add(1)
+        assert revision(f"after={recovered}") > recovered

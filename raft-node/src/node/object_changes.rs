@@ -1,4 +1,7 @@
-//! Waits for the next change of an object. An object's revision is a log index, so it is valid on every node.
+//! Waits for the next change of an object.
+//!
+//! An object's revision is the log index of its last change, so it is valid on every node. It includes the
+//! store's revision offset, because log indexes repeat after a recovery.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -36,13 +39,17 @@ impl AuthorizedNode {
             caught_up = self.query_machine(object.address.nothing(), options) => caught_up?,
         };
         check_not_removed(object)?;
-        let Some(after) = after.filter(|after| *after <= self.node.objects().dispatched()) else {
-            return Ok(object.revision());
-        };
-        if object.revision() <= after && !wait.is_zero() {
-            self.wait_for_change(object, after, wait).await?;
+        let offset = self.node.node_metrics().revision_offset.get();
+        let seen = after.and_then(|after| after.0.checked_sub(offset)).map(LogIndex);
+        let seen = seen.filter(|seen| *seen <= self.node.objects().dispatched());
+        if let Some(seen) = seen
+            && object.revision() <= seen
+            && !wait.is_zero()
+        {
+            self.wait_for_change(object, seen, wait).await?;
         }
-        Ok(object.revision().max(after))
+        let index = object.revision().max(seen.unwrap_or(LogIndex::ZERO));
+        Ok(LogIndex(index.0 + offset))
     }
 
     async fn wait_for_change(
