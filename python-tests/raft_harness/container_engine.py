@@ -19,18 +19,31 @@ from raft_harness.c_toolchain import require_tools, run
 from raft_harness.process import REPOSITORY, Process, clean_environment
 from raft_harness.waiting import eventually
 
-CLIENTS = REPOSITORY / "target/docker-clients"
-CLIENT_PACKAGES = ["docker-cli=29.5.2", "docker-compose=5.5.1"]
+TOOLS = REPOSITORY / "target/container-tools"
+# Debian 12's are too old. Its Podman fails to inspect a container that is just exiting, and its name
+# server drops queries whenever a container starts or stops.
+PACKAGES = [
+    "aardvark-dns=1.16.0",
+    "docker-cli=29.5.2",
+    "docker-compose=5.5.1",
+    "netavark=1.17.2",
+    "podman=5.8.2",
+]
 COMMAND_TIMEOUT = 900
 PODMAN_SETTINGS = """
 [containers]
 default_ulimits = ["nofile={files}:{files}", "nproc={processes}:{processes}"]
 log_driver = "k8s-file"
+seccomp_profile = "{tools}/share/containers/seccomp.json"
 [engine]
 cgroup_manager = "cgroupfs"
+conmon_path = ["{tools}/bin/conmon"]
 events_logger = "file"
-runtime = "runc"
+helper_binaries_dir = ["{tools}/bin", "{tools}/lib/podman"]
+# Debian's. For runc 1.4, the limit of 0 processes that `docker run` sends no longer means "unlimited".
+runtime = "{runc}"
 [network]
+firewall_driver = "iptables"
 network_backend = "netavark"
 network_config_dir = "/run/networks"
 """
@@ -39,6 +52,7 @@ PODMAN_SERVICE = """
 ip link set lo up
 for directory in /run /dev/shm; do mount -t tmpfs tmpfs $directory; done
 mount --bind storage /var/lib/containers
+export HOME="$PWD"
 podman system service --time 0 "$DOCKER_HOST" &
 while sleep 1; do
   for container in $(podman ps --quiet --filter health=starting --filter health=unhealthy); do
@@ -98,10 +112,10 @@ class Podman(Engine):
 
     def __init__(self, directory: Path) -> None:
         super().__init__()
-        require_tools("podman", "nsenter")
+        require_tools("iptables", "nsenter", "runc")
         if reason := namespaces.unavailable_reason():
             pytest.skip(reason)
-        _install_clients()
+        _install_tools()
         self.directory = directory
         self._configure()
         Path("/var/lib/containers").mkdir(exist_ok=True)
@@ -115,18 +129,22 @@ class Podman(Engine):
         (self.directory / "storage").mkdir()
         plugins = self.directory / "cli-plugins"
         plugins.mkdir()
-        (plugins / "docker-compose").symlink_to(CLIENTS / "bin/docker-compose")
+        (plugins / "docker-compose").symlink_to(TOOLS / "bin/docker-compose")
+        # Podman refuses all images without a policy for signatures, which it looks for in its home directory.
+        (self.directory / ".config").symlink_to(TOOLS / "etc")
         # Podman's own defaults exceed the limits of some hosts.
         _, files = resource.getrlimit(resource.RLIMIT_NOFILE)
         _, processes = resource.getrlimit(resource.RLIMIT_NPROC)
         settings = self.directory / "containers.conf"
-        settings.write_text(PODMAN_SETTINGS.format(files=files, processes=processes))
+        runc = shutil.which("runc")
+        settings.write_text(PODMAN_SETTINGS.format(tools=TOOLS, runc=runc, files=files, processes=processes))
         self.env |= {
             "CONTAINERS_CONF": str(settings),
             "DOCKER_BUILDKIT": "0",
             "DOCKER_CONFIG": str(self.directory),
             "DOCKER_HOST": f"unix://{self.directory}/socket",
-            "PATH": f"{CLIENTS}/bin{os.pathsep}{os.environ['PATH']}",
+            "PATH": f"{TOOLS}/bin{os.pathsep}{os.environ['PATH']}",
+            "PODMAN_IGNORE_CGROUPSV1_WARNING": "1",
         }
 
     def leftovers(self) -> set[str]:
@@ -140,9 +158,9 @@ class Podman(Engine):
         shutil.rmtree(self.directory / "storage")
 
 
-def _install_clients() -> None:
-    """Installs conda-forge's builds of Docker's CLI and Compose below target/, unless they are there."""
-    if not CLIENTS.exists():
+def _install_tools() -> None:
+    """Installs conda-forge's builds of the packages below target/, unless they are there."""
+    if not TOOLS.exists():
         require_tools("micromamba")
         channel = ["--override-channels", "--channel", "conda-forge"]
-        run("micromamba", "create", "--yes", "--prefix", CLIENTS, *channel, *CLIENT_PACKAGES, timeout=300)
+        run("micromamba", "create", "--yes", "--prefix", TOOLS, *channel, *PACKAGES, timeout=300)

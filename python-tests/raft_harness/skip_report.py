@@ -30,7 +30,6 @@ PACKAGES = {
     "ip": "iproute2",
     "nm": "binutils",
     "nsenter": "util-linux",
-    "podman": "podman runc netavark aardvark-dns conmon catatonit",
     "promtool": "prometheus",
     "qemu-aarch64": "qemu-user",
     "readelf": "binutils",
