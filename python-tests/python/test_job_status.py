@@ -228,6 +228,32 @@ def test_a_key_without_its_job_blocks_nothing_and_an_undo_frees_no_other_job(
     assert queue.put("third", unique="key") == new
 
 
+@pytest.mark.full
+@pytest.mark.parametrize(("imported", "failed"), [("other", ["other", "mail"]), ("mail", ["mail"])])
+def test_a_failure_replaces_only_a_copy_of_its_job(
+    node: RaftNode, queue: Queue, imported: str, failed: list[str]
+) -> None:
+    job_id = queue.put("mail")
+    node[f"jobs/failed/{job_id}"] = imported
+    fail(queue)
+    assert [job.value for job in queue.failed()] == failed
+    assert queue.failed()[-1].error == "OSError: no\npaper"
+    assert queue.retry_failed() == len(failed)
+    assert [queue.get(0) for _ in failed] == failed
+
+
+@pytest.mark.full
+def test_the_later_end_of_an_imported_job_counts(node: RaftNode, queue: Queue) -> None:
+    job_id = queue.put("mail")
+    fail(queue)
+    node[f"jobs/items/{job_id}"] = "mail"
+    queue.claim().ack(result="sent")
+    assert queue.result(job_id, 0) == "sent"
+    node[f"jobs/items/{job_id}"] = "mail"
+    fail(queue)
+    assert queue.job(job_id).state == "failed"
+
+
 def test_a_period_has_one_job(node: RaftNode, queue: Queue) -> None:
     with ThreadPoolExecutor(4) as pool:
         (job_id,) = set(pool.map(lambda _: queue.put("poll", unique="poll", period=5 * YEAR), range(4)))

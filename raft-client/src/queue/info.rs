@@ -117,11 +117,15 @@ impl StoredJob {
         self.attempts.as_ref().and_then(|attempts| attempts.decode().ok()).unwrap_or(0)
     }
 
-    /// After an undo or an import, a job can be queued again although it has ended. It then counts as queued.
+    /// After an undo or an import, a job can be queued again although it has ended. It then counts as queued,
+    /// and its later end counts.
     fn state(&self) -> Option<JobState> {
         if self.item.is_none() {
-            let done = self.result.as_ref().map(|_| JobState::Done);
-            return self.failed.as_ref().map(|_| JobState::Failed).or(done);
+            return match (&self.failed, &self.result) {
+                (Some(failed), Some(result)) if result.revision > failed.revision => Some(JobState::Done),
+                (Some(_), _) => Some(JobState::Failed),
+                (None, result) => result.as_ref().map(|_| JobState::Done),
+            };
         }
         Some(match &self.claim {
             None => JobState::Waiting,

@@ -6,11 +6,12 @@ use std::time::Duration;
 use raft_common::api::job_queue::{ERRORS, PROGRESS, RESULTS, delete_unique_key};
 use raft_common::backend::OUTCOME_PERIOD;
 use raft_common::failure::{Failure, FailureCode};
-use raft_core::kv::job_keys::{ATTEMPTS, CLAIMS, DUE, FAILED, ITEMS};
-use raft_core::kv::{Attach, Condition, Delay, Operand, Operation, Set, Transaction, Value};
+use raft_core::kv::job_keys::{ATTEMPTS, CLAIMS, DUE, FAILED, ID_DIGITS, ITEMS};
+use raft_core::kv::{Attach, Condition, Delay, ListingContent, Operand, Operation, Set, Transaction, Value};
 use tokio::time::{Instant, sleep};
 
 use super::access::QueueAccess;
+use super::info::read_keys;
 use super::transactions::{DueKey, JobKeys, checked_millis, delay_of, equals, or_else, run_all, text};
 use super::write::{Caller, TakenJob};
 use super::{Job, Queue, QueueWarning, RETRY_DELAY};
@@ -163,8 +164,28 @@ impl<Q: QueueAccess> Delivery<Q> {
 
     /// Makes it a failed job. Returns false if the claim was lost.
     pub(super) async fn fail(&self, error: Option<&str>) -> Result<bool, Failure> {
-        let keys = self.keys();
-        let mut plain = self.guarded(self.removal());
+        let TakenJob { id, value, token, .. } = &self.job;
+        let mut replaced = 0;
+        // After an import, a failed job can have the same ID. It is replaced only if it is a copy.
+        while !self.fail_as(id, replaced, error).await? {
+            let folders = [CLAIMS, FAILED];
+            let ([claim, earlier], _) = read_keys(&self.queue, id, folders, ListingContent::Values).await?;
+            if claim.is_none_or(|claim| claim.revision.0 != *token) {
+                return Ok(false);
+            }
+            if earlier.as_ref().is_some_and(|earlier| earlier.value.as_ref() != Some(value)) {
+                return self.fail_as(&format!("{id:.ID_DIGITS$}-{token}"), 0, error).await;
+            }
+            replaced = earlier.map_or(0, |earlier| earlier.revision.0);
+        }
+        Ok(true)
+    }
+
+    /// Moves it to the failed job with this ID, if that has the revision `replaced`. A missing one has 0.
+    async fn fail_as(&self, id: &str, replaced: u64, error: Option<&str>) -> Result<bool, Failure> {
+        let keys = JobKeys { id, ..self.keys() };
+        let conditions = vec![self.guard(), equals(keys.of(FAILED), Operand::Revision(replaced))];
+        let mut plain = self.end_if(conditions, self.removal());
         plain.blocks[0].then.push(keys.set(FAILED, self.job.value.clone(), None));
         if let Some(error) = error {
             let error: String = error.chars().take(MAX_ERROR_CHARS).collect();
