@@ -1,8 +1,10 @@
 """The CLI's own part of jobs. bindings/test_job_conformance.py has what all interfaces share."""
 
+import os
 import signal
+import subprocess
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from pathlib import Path
 
 import pytest
@@ -10,8 +12,9 @@ from raft_harness import TIMEOUT, MakeCluster, Process, eventually, procfs
 from raft_harness.cli import raft_server
 from raft_harness.cli_fixtures import Cli
 from raft_harness.ports import free_ports
+from raft_harness.process import clean_environment
 from raft_harness.releases import previous_server
-from raft_py import Queue, QueueCounts, RaftClient
+from raft_py import Queue, QueueCounts, RaftClient, TooLargeError
 
 Work = Callable[..., Process]
 # It records its process, and waits for the file `go`.
@@ -34,7 +37,7 @@ def queue(client: RaftClient) -> Queue:
 def work(client_cli: Cli, tmp_path: Path) -> Iterator[Work]:
     def start(script: str, *options: str, cli: Cli = client_cli, name: str = "jobs") -> Process:
         command = [*cli.command, "queue", "work", name, *options, "--", "sh", "-c", script]
-        worker = Process(command, tmp_path / "log", tmp_path, {"RAFT_ENDPOINTS": cli.node.address})
+        worker = Process(command, tmp_path / "log", tmp_path)
         stack.callback(worker.kill)
         return worker
 
@@ -135,7 +138,7 @@ def test_an_outage_stops_the_command_but_not_the_worker(
 @pytest.mark.full
 def test_a_failed_command_is_retried_after_the_delay(work: Work, queue: Queue) -> None:
     job_id = queue.put(1)
-    worker = work("exit 9", "--retry-delay=1h", "--once")
+    worker = work("exit 9", "--retry-delay=3600.5", "--once")
     assert worker.wait() == 9
     assert worker.output() == f"raft-server: job {job_id}, attempt 1: sh has ended with exit code 9\n"
     assert queue.counts() == QueueCounts(0, 0, 1, 0)
@@ -148,6 +151,66 @@ def test_a_command_that_cannot_run_ends_the_worker_and_uses_no_attempt(client_cl
     assert "cannot run /missing" in done.one_line_error()
     with queue.claim(0) as job:
         assert job.attempt == 1
+
+
+@pytest.mark.full
+@pytest.mark.parametrize(("script", "closed"), [("echo a", "stdout"), ("trap '' PIPE; echo a >&2", "stderr")])
+def test_a_closed_output_ends_the_worker_and_uses_no_attempt(
+    client_cli: Cli, queue: Queue, script: str, closed: str
+) -> None:
+    queue.put_many([1, 2])
+    reader, writer = os.pipe()
+    os.close(reader)
+    command = [*client_cli.command, "queue", "work", "jobs", "--", "sh", "-c", script]
+    with open(writer, "wb") as pipe:
+        stdout, stderr = (pipe, None) if closed == "stdout" else (None, pipe)
+        done = subprocess.run(
+            command, stdout=stdout, stderr=stderr, env=clean_environment(), timeout=TIMEOUT, check=False
+        )
+    assert (done.returncode, queue.counts()) == (1, QueueCounts(2, 0, 0, 0))
+    with queue.claim(0) as job:
+        assert job.attempt == 1
+
+
+@pytest.mark.full
+def test_a_result_waits_for_space_in_a_full_store(
+    work: Work, make_cluster: MakeCluster, tmp_path: Path
+) -> None:
+    cli = Cli(make_cluster(1, arguments=["--max-store-mib=1"]).start()[0])
+    with RaftClient([cli.node.address], timeout=TIMEOUT) as client:
+        queue = Queue(client, "jobs")
+        cancelled, job_id = queue.put_many([1, 2])
+        with suppress(TooLargeError):
+            for number in range(20):
+                client[f"filler/{number}"] = "x" * 100_000
+        script = "cat >>runs; head -c 200000 /dev/zero | tr '\\0' x"
+
+        def wait_for_notices(count: int) -> None:
+            eventually(lambda: worker.output().count("waits for space") == count, "the worker waits")
+
+        worker = work(script, "--keep-result=1h", cli=cli)
+        wait_for_notices(1)
+        assert queue.cancel(cancelled, running=True)
+        wait_for_notices(2)
+        worker.send(signal.SIGTERM)
+        assert worker.wait() == 0
+        assert (queue.job(job_id).state, queue.job(job_id).attempt) == ("waiting", 0)
+        worker = work(script, "--keep-result=1h", cli=cli)
+        wait_for_notices(3)
+        cli.ok("delete", "--prefix", "filler/")
+        assert queue.result(job_id, TIMEOUT) == "x" * 200_000
+        assert (tmp_path / "runs").read_text() == "122"
+
+
+@pytest.mark.full
+def test_a_command_inherits_the_token_file(client_cli: Cli, queue: Queue, tmp_path: Path) -> None:
+    queue.put(1)
+    (tmp_path / "token").write_text("t" * 32)
+    script = "echo $RAFT_ENDPOINTS $RAFT_TOKEN_FILE $RAFT_TOKEN"
+    command = [*client_cli.command, "--token-file=token", "queue", "work", "jobs", "--once", "--"]
+    worker = Process([*command, "sh", "-c", script], tmp_path / "log", tmp_path, {"RAFT_TOKEN": "o" * 32})
+    assert worker.wait() == 0, worker.output()
+    assert worker.output().split() == [client_cli.node.address, str(tmp_path / "token")]
 
 
 @pytest.mark.full
@@ -276,6 +339,7 @@ def test_put_has_the_types_of_set(client_cli: Cli, queue: Queue) -> None:
         ("put jobs { --json", "is not JSON"),
         ("put jobs 1 --period 5s", "--unique"),
         ("put jobs 1 --unique a --period 0", "period"),
+        ("show --wait jobs 1", "put --wait last"),
         ("work jobs", "COMMAND"),
         ("work jobs --max-attempts 0 -- touch ran", "at least 1"),
         ("work jobs --keep-result 0 -- touch ran", "from 1ms to 10 years"),

@@ -24,10 +24,12 @@ pub(crate) fn seconds(text: &str) -> Result<Duration, String> {
     if text.starts_with('-') {
         return Err("a duration cannot be negative".to_owned());
     }
-    text.parse()
-        .map(Duration::from_secs)
-        .or_else(|_| humantime::parse_duration(text))
-        .map_err(|it| it.to_string())
+    if let Ok(seconds) = text.parse() {
+        return Ok(Duration::from_secs(seconds));
+    }
+    let is_fraction = text.contains('.') && text.bytes().all(|byte| byte == b'.' || byte.is_ascii_digit());
+    let unit = if is_fraction { "s" } else { "" };
+    humantime::parse_duration(&format!("{text}{unit}")).map_err(|it| it.to_string())
 }
 
 /// Parses a TTL as [`seconds`] does, for a command that would otherwise learn too late that it is invalid.

@@ -100,6 +100,12 @@ pub fn exit_signal(_: ExitStatus) -> Option<i32> {
     None
 }
 
+/// Returns false: only a write shows that a pipe has lost its reader.
+#[must_use]
+pub fn is_output_closed() -> bool {
+    false
+}
+
 /// Quotes a word for both `cmd` and PowerShell. They have no common way to escape `$` or `%`.
 #[must_use]
 pub fn quote(word: &str) -> String {

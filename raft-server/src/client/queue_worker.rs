@@ -13,8 +13,11 @@ use raft_node::queue::{Job, Queue, QueueOptions, QueueWarning};
 use raft_node::store::{Store, Value};
 use raft_node::value::string_to_json;
 use raft_platform::child::Command;
+use raft_platform::process::is_output_closed;
 use raft_platform::process_tree::reap_orphans;
+use tokio::time::timeout;
 
+use super::args::ConnectionArgs;
 use super::job::{FirstSignal, JobExit, reap_background_processes};
 use super::leased_job::{LeasedJob, exit_code, exit_like};
 use super::stdio::{undelivered_key, warn};
@@ -28,6 +31,8 @@ use crate::signals::Signals;
 pub(super) const ID_VARIABLE: &str = "RAFT_JOB_ID";
 /// An outage is reported within this time.
 const CLAIM_TIMEOUT: Duration = Duration::from_secs(30);
+/// The pause between attempts to store a result in a full store.
+const FULL_STORE_DELAY: Duration = Duration::from_secs(1);
 /// A shell reports a command that a signal has killed with a higher exit code.
 const LAST_PLAIN_EXIT_CODE: u8 = 128;
 
@@ -55,6 +60,9 @@ pub(crate) struct WorkArgs {
     /// acknowledges the job
     #[arg(last = true, required = true)]
     command: Vec<String>,
+    /// The command inherits it, so that `queue report` reaches the same cluster.
+    #[arg(skip)]
+    pub(super) connection: Box<ConnectionArgs>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -72,7 +80,7 @@ fn max_attempts(text: &str) -> Result<MaxAttempts, &'static str> {
 enum Setback {
     /// The command has failed.
     Exit(ExitStatus),
-    /// The worker was told to stop, and the command has ended because of that.
+    /// The worker was told to stop, and has ended the attempt because of that.
     Stopped,
     Other(Failure),
 }
@@ -80,7 +88,8 @@ enum Setback {
 /// Works on jobs until a signal arrives.
 ///
 /// # Errors
-/// When the cluster is unavailable at first or refuses a claim, or the command cannot be run.
+/// When the cluster is unavailable at first or refuses a claim, or the command cannot be run or has
+/// nowhere to print.
 pub(super) async fn run(store: &Store, arguments: &WorkArgs) -> Result<(), Failure> {
     let mut signals = Signals::install()?;
     let name = arguments.queue.clone();
@@ -158,9 +167,7 @@ async fn attempt(
             if error.kind() == ErrorKind::InvalidInput {
                 return Ok(Err(Setback::Other(failure)));
             }
-            // If this fails, the claim expires.
-            let _ = job.postpone(Duration::ZERO).await;
-            return Err(failure);
+            return Err(give_up(job, failure).await);
         }
     };
     let exit = running.run(|| job.remaining(), FirstSignal::LetsFinish, signals).await?;
@@ -170,7 +177,7 @@ async fn attempt(
         ))),
         Some(JobExit { was_stopped: true, .. }) => Err(Setback::Stopped),
         Some(JobExit { status, .. }) if status.success() => {
-            acknowledge(job, running.job.output(), arguments.keep_result).await.map_err(Setback::Other)
+            acknowledge(job, running.job.output(), arguments.keep_result, signals).await
         }
         // A terminal or a service manager sends its signal to the command too.
         Some(JobExit { status, .. })
@@ -178,8 +185,20 @@ async fn attempt(
         {
             Err(Setback::Stopped)
         }
+        // It would fail for every further job too.
+        Some(_) if is_output_closed() => {
+            let failure = Failure::general("stdout or stderr is closed: the remaining jobs stay queued");
+            return Err(give_up(job, failure).await);
+        }
         Some(JobExit { status, .. }) => Err(Setback::Exit(status)),
     })
+}
+
+/// Returns a job to its queue without using an attempt, because the worker itself has failed.
+async fn give_up(job: &Job, failure: Failure) -> Failure {
+    // If this fails, the claim expires.
+    let _ = job.postpone(Duration::ZERO).await;
+    failure
 }
 
 fn spawn(job: &Job, arguments: &WorkArgs) -> io::Result<LeasedJob> {
@@ -188,6 +207,7 @@ fn spawn(job: &Job, arguments: &WorkArgs) -> io::Result<LeasedJob> {
     let mut command = Command::new(&arguments.command[0]);
     command.args(&arguments.command[1..]).stdin(Stdio::piped());
     command.env(ID_VARIABLE, job.id()).env("RAFT_JOB_ATTEMPT", job.attempt().to_string());
+    arguments.connection.pass_to(&mut command);
     if arguments.keep_result.is_some() {
         command.stdout(Stdio::piped());
     }
@@ -201,17 +221,53 @@ async fn acknowledge(
     job: &Job,
     output: Option<&io::Result<Vec<u8>>>,
     keep: Option<Duration>,
-) -> Result<(), Failure> {
+    signals: &mut Signals,
+) -> Result<(), Setback> {
     let is_done = match output.zip(keep) {
-        Some((output, keep)) => job.ack_with([], result(output)?, keep).await,
+        Some((output, keep)) => {
+            let result = result(output).map_err(Setback::Other)?;
+            store_result(job, result, keep, signals).await.ok_or(Setback::Stopped)?
+        }
         None => job.ack([]).await,
     };
-    match is_done.map_err(Failure::from) {
-        Ok(true) => Ok(()),
-        Ok(false) => Err(Failure::unavailable("the job was cancelled or its claim was lost while it ran")),
+    let failure = match is_done.map_err(Failure::from) {
+        Ok(true) => return Ok(()),
+        Ok(false) => Failure::unavailable("the job was cancelled or its claim was lost while it ran"),
         Err(failure) => {
             let cause = failure.message().unwrap_or_default();
-            Err(failure.with_message(format!("the acknowledgement has failed: {cause}")))
+            failure.with_message(format!("the acknowledgement has failed: {cause}"))
+        }
+    };
+    Err(Setback::Other(failure))
+}
+
+/// Acknowledges a job with its result. In a full store, it keeps the claim and waits for space, because the
+/// command would otherwise run again. Returns `None` if a signal ends that wait.
+async fn store_result(
+    job: &Job,
+    result: Value,
+    keep: Duration,
+    signals: &mut Signals,
+) -> Option<Result<bool, raft_node::Failure>> {
+    let mut is_reported = false;
+    loop {
+        let failure = match job.ack_with([], result.clone(), keep).await {
+            Err(failure) if failure.reason == Some(FailureReason::StoreFull) => failure,
+            is_done => return Some(is_done),
+        };
+        if !job.is_held() {
+            return Some(Ok(false));
+        }
+        if !is_reported {
+            let id = escape::word(job.id());
+            print_notice(format!(
+                "the result of job {id} waits for space: {}",
+                one_line(&failure.to_string())
+            ));
+        }
+        is_reported = true;
+        if signals.has_received() || timeout(FULL_STORE_DELAY, signals.next()).await.is_ok() {
+            return None;
         }
     }
 }
@@ -233,7 +289,7 @@ async fn release(job: &Job, program: &str, setback: &Setback) {
     let name = format!("job {}, attempt {}", escape::word(job.id()), job.attempt());
     let error = match setback {
         Setback::Exit(status) => format!("{program} {}", describe_exit(*status)),
-        Setback::Stopped => format!("{program} was stopped, and the attempt does not count"),
+        Setback::Stopped => "the worker is stopping, so the attempt does not count".to_owned(),
         Setback::Other(failure) => failure.message().unwrap_or_default().to_owned(),
     };
     print_notice(format!("{name}: {}", one_line(&error)));
