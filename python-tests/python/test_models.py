@@ -2,6 +2,7 @@
 
 import asyncio
 import random
+import threading
 from collections.abc import Iterator
 from dataclasses import dataclass, make_dataclass
 from datetime import UTC, date, datetime
@@ -230,10 +231,17 @@ class Taxed(Price):
         self.tax = self.amount // 5
 
 
-def test_such_a_field_is_refused_if_the_dataclass_computes_attributes(node: RaftNode) -> None:
-    node["it"] = Taxed(3)
-    with pytest.raises(ValueError, match="__post_init__ changes amount at each call"):
-        node.get("it", model=Taxed)
+class Summed(Prices):
+    def __post_init__(self) -> None:
+        super().__post_init__()
+        self.total = sum(self.amounts)
+
+
+@pytest.mark.parametrize("value", [Taxed(3), Summed([3])])
+def test_such_a_field_is_refused_if_the_dataclass_computes_attributes(node: RaftNode, value: Any) -> None:
+    node["it"] = value
+    with pytest.raises(ValueError, match=r"__post_init__ changes amounts? at each call"):
+        node.get("it", model=type(value))
 
 
 def test_a_dataclass_can_normalize_its_fields(node: RaftNode) -> None:
@@ -256,13 +264,67 @@ class Unordered:
         self.weights = {name: weight / total for name, weight in self.weights.items()}
 
 
-def test_a_dataclass_can_reorder_and_round_its_fields(node: RaftNode) -> None:
+class Counted(Unordered):
+    def __post_init__(self) -> None:
+        super().__post_init__()
+        self.size = len(self.members)
+
+
+@pytest.mark.parametrize("kind", [Unordered, Counted])
+def test_a_dataclass_can_reorder_and_round_its_fields(node: RaftNode, kind: Any) -> None:
     numbers = random.Random(1)
     for _ in range(50):
-        written = Unordered(numbers.sample(range(1000), 4), {name: numbers.random() for name in "abcde"})
+        written = kind(numbers.sample(range(1000), 4), {name: numbers.random() for name in "abcde"})
         node["it"] = written
-        found = node.get("it", model=Unordered)
+        found = node.get("it", model=kind)
         assert (set(found.members), found.weights) == (set(written.members), pytest.approx(written.weights))
+
+
+@dataclass(eq=False)
+class Folder:
+    children: list["Folder"]
+    parent: Any = None
+
+    def __post_init__(self) -> None:
+        for child in self.children:
+            child.parent = self
+            child.siblings = self.children
+
+
+@dataclass
+class Guarded:
+    point: Point
+
+    def __post_init__(self) -> None:
+        self.lock = threading.Lock()
+
+
+def test_a_post_init_gets_records_that_cannot_be_compared(node: RaftNode) -> None:
+    node["it"] = {"children": [{"children": [{"children": []}]}]}
+    root = node.get("it", model=Folder)
+    (child,) = root.children
+    assert (child.parent, child.children[0].parent) == (root, child)
+    assert child.siblings is root.children
+
+
+def test_a_post_init_gets_records_that_cannot_be_copied(node: RaftNode) -> None:
+    kind = make_dataclass("Box", [("content", Guarded)], namespace={"__post_init__": lambda _: None})
+    node["it"] = written = kind(Guarded(Point(1)))
+    assert node.get("it", model=kind) == written
+
+
+@dataclass
+class Bill:
+    prices: list[Prices]
+
+    def __post_init__(self) -> None:
+        for it in self.prices:
+            it.amounts.append(0)
+
+
+def test_a_nested_field_that_changes_at_each_read_keeps_its_stored_value(node: RaftNode) -> None:
+    node["it"] = written = Bill([Prices([3])])
+    assert node.get("it", model=Bill) == written
 
 
 def test_an_annotation_is_resolved_once_its_module_defines_the_name(node: RaftNode, monkeypatch: Any) -> None:
