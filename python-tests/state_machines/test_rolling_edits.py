@@ -2,6 +2,7 @@
 
 import sys
 import types
+from dataclasses import make_dataclass
 from decimal import Decimal
 
 import pytest
@@ -10,6 +11,7 @@ from raft_harness.python_binding import make_leader, solo
 from raft_harness.skip_report import require_packages
 from raft_harness.tiers import full
 from raft_py import BadRequestError, Batch, ConfigError, latest, replicated
+from raft_py._objects.machine_host import MachineHost
 from raft_py._objects.replicated_members import signature_of
 from raft_py.database import Database
 
@@ -84,6 +86,30 @@ def test_a_new_parameter_waits_for_the_last_node(raft_cluster, tmp_path, caplog,
     expected = [[1, None], [2, None], [1, None], [2, None], [5, "half"]]
     assert [latest(objects["hall"]).held() for objects in cluster.shared] == [expected] * 3
     assert_nothing_halted(cluster, caplog)
+
+
+@pytest.mark.parametrize("attributes", [{}, {"undeclared": 1}])
+@pytest.mark.parametrize("method", ["hold", "redeem"])
+def test_a_refused_call_with_a_new_class_has_the_same_result_with_earlier_code(method, attributes):
+    coupon = make_dataclass("Coupon", ["code"])("half")
+    vars(coupon).update(attributes)
+
+    class NewHall(CouponHall):
+        types = (type(coupon),)
+
+        @replicated(since=2)
+        def redeem(self, seat, coupon):
+            self.seats.append([seat, coupon])
+
+    old, new = MachineHost(Hall()), MachineHost(NewHall())
+    call = {"call": method, "args": [1, coupon]}
+    batch = [(1, new.protocol.encode_request(call, "the command", reads_graphs=bool(attributes)))]
+    old.level_raised(9)
+    assert b"the command cannot be read" in old.apply(batch)[0]
+    for host in (old, new):
+        host.level_raised(10)
+    assert old.apply(batch) == new.apply(batch)
+    assert not new.machine.seats
 
 
 @replicated(added={"count": 2, "price": 3, "gift": 2})
