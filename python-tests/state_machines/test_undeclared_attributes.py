@@ -17,7 +17,9 @@ from typing import Annotated
 from zoneinfo import ZoneInfo
 
 import pytest
+from raft_harness.generated_states import GeneratedState, describe
 from raft_harness.process import REPOSITORY
+from raft_harness.seeds import seed
 from raft_py import BadRequestError, ConfigError, replicated
 from raft_py._objects.codec import Codec
 from raft_py._objects.machine_host import MachineHost, SnapshotFailure
@@ -202,7 +204,60 @@ def test_a_battery_returns_a_copy_of_each():
     orders = ReplDict()
     orders._data[1] = stored = order(1, notes=["a"], lock=threading.Lock())
     orders[1].notes.append("b")
-    assert (orders[1].notes, orders[1].lock) == (["a"], stored.lock)
+    with stored.lock:
+        assert (orders[1].notes, orders[1].lock.locked()) == (["a"], False)
+
+
+class Index:
+    """A plain class."""
+
+
+def test_those_of_a_batterys_copy_lead_to_its_own_parts():
+    orders = ReplDict()
+    orders._data[1] = stored = order(1, index=Index(), by_kind=defaultdict(list), callback=len)
+    stored.parts = [order(2, parent=stored, owner=orders)]
+    stored.index.by_number = {2: stored.parts[0]}
+    stored.by_kind[Kind.GIFT] += stored.parts
+    for it in (orders[1], orders.copy()[1]):
+        (part,) = it.parts
+        assert part is not stored.parts[0]
+        assert it.index.by_number[2] is it.by_kind[Kind.GIFT][0] is part
+        assert part.parent is it
+        assert (part.owner, it.callback, it.by_kind["new"]) == (orders, len, [])
+
+
+def test_a_battery_copies_generated_records_exactly():
+    orders = ReplDict()
+    for state_seed in range(seed(), seed() + 20):
+        MachineHost((state := GeneratedState(state_seed)).kind()).apply([(1, b'{"call":"fill"}')])
+        orders._data[1] = order(1, values=state.values)
+        expected = describe(state.values, {})
+        if "Owner" not in repr(expected):  # A copy shares the replicated object.
+            assert describe(orders[1].values, {}) == expected, state_seed
+
+
+def test_a_battery_copies_a_long_chain():
+    orders = ReplDict()
+    for number in range(3000):
+        orders._data[number] = order(number, previous=orders._data.get(number - 1))
+    assert orders[2999].previous.previous.number == 2997
+
+
+@dataclass
+class Tally:
+    count: int = 0
+
+    def __post_init__(self):
+        self.lock = threading.Lock()
+        self.numbers = itertools.count(1)
+
+
+def test_a_restored_default_can_have_a_lock():
+    (it,) = restored(order(1, tallies=defaultdict(Tally)))
+    (it,) = restored(it)
+    with it.tallies["a"].lock:
+        assert not it.tallies["b"].lock.locked()
+    assert [next(it.tallies[key].numbers) for key in "aab"] == [1, 2, 1]
 
 
 def test_a_golden_snapshot_has_a_graph():
