@@ -162,7 +162,7 @@ def test_a_closed_output_ends_the_worker_and_uses_no_attempt(
     reader, writer = os.pipe()
     os.close(reader)
     command = [*client_cli.command, "queue", "work", "jobs", "--", "sh", "-c", script]
-    with open(writer, "wb") as pipe:
+    with os.fdopen(writer, "wb") as pipe:
         stdout, stderr = (pipe, None) if closed == "stdout" else (None, pipe)
         done = subprocess.run(
             command, stdout=stdout, stderr=stderr, env=clean_environment(), timeout=TIMEOUT, check=False
