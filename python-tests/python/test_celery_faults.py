@@ -14,10 +14,11 @@ import kombu
 import pytest
 from raft_harness import TIMEOUT, eventually
 from raft_harness.celery_site import Site
+from raft_harness.kombu_clients import publish
 from raft_harness.proxy import ThrottlingProxy
-from raft_harness.python_binding import solo
+from raft_harness.python_binding import solo, solo_at_version
 from raft_harness.tiers import full
-from raft_py import OutcomeUnknownError, Queue, RaftNode, TooLargeError
+from raft_py import Key, OutcomeUnknownError, Queue, RaftNode, TooLargeError
 from raft_py._coroutines import run_blocking
 from raft_py._recipes.queue_calls import QueueCalls
 
@@ -118,6 +119,33 @@ def test_a_revocation_lasts_until_the_task_reappears(node: RaftNode, tmp_path: P
         site.wait("run", "another task")
         wait_until_empty(node)
         assert site.counts() == {"another task": 1}
+
+
+@pytest.mark.full
+def test_a_revocation_survives_an_import(node: RaftNode, tmp_path: Path) -> None:
+    with Site(tmp_path, f"raft://{node.address}") as site:
+        task = site.send("revoked", countdown=0.1)
+        (item,) = node.items(f"{QUEUE}/items/")
+        node.delete(item.key)
+        # An import writes the task and its revocation at one revision.
+        node.txn([], [Key(item.key).set(item.value), Key(f"celery/revoked/{task.id}").set(None, ttl=DAY)])
+        site.send("next", countdown=0.1)
+        site.worker("w", "--pool", "solo")
+        site.wait("run", "next")
+        wait_until_empty(node)
+        assert site.counts() == {"next": 1}
+
+
+@pytest.mark.parametrize("version", [9, 10])
+def test_new_tasks_leave_the_ids_of_deleted_ones_free_for_an_undo(version: int) -> None:
+    with solo_at_version(version) as node:
+        publish(node, range(3), "celery")
+        deleted = node.keys(f"{QUEUE}/items/")
+        node.delete(prefix=f"{QUEUE}/")
+        time.sleep(0.01)
+        publish(node, range(3), "celery")
+        assert len(deleted) == 3
+        assert min(node.keys(f"{QUEUE}/items/")) > max(deleted)
 
 
 @pytest.mark.full

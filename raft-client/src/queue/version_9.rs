@@ -2,7 +2,7 @@
 //! counts for nodes of 0.13.0, which lack those endpoints.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use raft_common::api::job_queue::{DELAYED, is_failed_job};
 use raft_common::backend::OnTimeout;
@@ -26,7 +26,7 @@ use super::write::{Outcome, QueueWrite, TakenJob};
 use super::{Queue, QueueCounts};
 use crate::client::backend::responses;
 use crate::client::encoded;
-use crate::store::{KeyValue, KeyValueExt as _, Keys, Range, Value, prefix};
+use crate::store::{Compare, KeyValue, KeyValueExt as _, Keys, Op, Range, Store, Txn, Value, prefix};
 
 /// The shortest interval between two polls.
 const MIN_POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -66,7 +66,13 @@ async fn put(queue: &Queue, txn: &Transaction, jobs: &[NewJob], branch: Branch) 
     let priorities: BTreeSet<u64> = jobs.iter().map(|job| u64::from(job.priority) * PRIORITY_UNIT).collect();
     let mut skipped = 0;
     loop {
-        let last = queue.store.increment(&counter, (skipped + count) as i64).await?;
+        let by = (skipped + count) as i64;
+        // Only Celery's puts have a transaction.
+        let last = if is_empty(txn) {
+            queue.store.increment(&counter, by).await?
+        } else {
+            increment_from_clock(&queue.store, &counter, by).await?
+        };
         let invalid = || Failure::bad_request(format!("{counter} is {last}: it must not be negative"));
         let first =
             u64::try_from(last).ok().and_then(|last| last.checked_sub(count)).ok_or_else(invalid)? + 1;
@@ -89,6 +95,19 @@ async fn put(queue: &Queue, txn: &Transaction, jobs: &[NewJob], branch: Branch) 
             number_of(page.items.first()?)?.checked_sub(*offset)
         });
         skipped = highest.max().unwrap_or(0).saturating_sub(first + count - 1);
+    }
+}
+
+/// Raises a counter to the Unix time in milliseconds, and increments it. So new tasks do not get the IDs of
+/// deleted ones, which an undo would then skip. Other queues need a plain count to be listed while empty.
+async fn increment_from_clock(store: &Store, counter: &str, by: i64) -> Result<i64, Failure> {
+    let clock = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as i64;
+    let is_ahead = Compare::value(counter, Comparison::Greater, clock);
+    let txn =
+        Txn::new().when(is_ahead).then(Op::increment(counter, by)).otherwise(Op::set(counter, clock + by));
+    match store.txn(txn).await?.results[..] {
+        [OperationResult::Incremented { value, .. }] => Ok(value),
+        _ => Ok(clock + by),
     }
 }
 

@@ -50,9 +50,10 @@ def store_revocations(keys: Namespace, task_ids: Sequence[str]) -> None:
         keys.send(requests.transact((), writes[first : first + _REVOCATIONS_PER_REQUEST], ()))
 
 
-def is_revoked(keys: Namespace, headers: Mapping[str, Any], after: int = 0) -> bool:
-    """Whether a task has an ETA, and its revocation was stored after the revision `after`."""
+def is_revoked(keys: Namespace, headers: Mapping[str, Any], since: int = 0) -> bool:
+    """Whether a task has an ETA, and its revocation was stored at or after the revision `since`. An
+    import can store both at one revision."""
     if not headers.get("eta") or "id" not in headers:
         return False
     (found,) = keys.send(requests.transact((), [_revocation(keys, headers["id"]).get()], ())).results
-    return found is not None and found.revision > after
+    return found is not None and found.revision >= since
