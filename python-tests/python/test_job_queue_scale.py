@@ -7,6 +7,7 @@ import signal
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
 from pathlib import Path
 from queue import SimpleQueue
 from typing import Any
@@ -375,3 +376,20 @@ def test_a_token_for_the_prefix_can_wait_claim_and_renew(tmp_path: Path) -> None
             eventually(lambda: time.monotonic() + claim.left() > expiry + 0.01, "it is renewed")
             job.release()
             assert queue.counts() == QueueCounts(1, 0, 0, 0)
+
+
+@pytest.mark.full
+def test_a_cancelled_get_puts_its_job_back_once_a_full_store_has_space() -> None:
+    @dataclass
+    class Cancels:
+        def __post_init__(self) -> None:
+            task = asyncio.current_task()
+            assert task is not None
+            task.cancel()
+
+    with solo(max_keys=3) as node:
+        queue = Queue(node, "jobs")
+        queue.put_many(["running", {}])
+        with queue.claim(), pytest.raises(asyncio.CancelledError):
+            asyncio.run(AsyncQueue(node, "jobs").get(model=Cancels))
+        assert queue.get(TIMEOUT) == {}

@@ -17,7 +17,7 @@ use tokio::sync::SetOnce;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::jobs::Prefetched;
-use super::settle::{Delivery, Release, repeat_in_outage};
+use super::settle::{Delivery, Release, repeat_write};
 use super::transactions::{DueKey, delay_of, operation_json};
 use super::wait::deadline_after;
 use super::write::{Detached, Outcome, QueueWrite, TakenJob};
@@ -364,7 +364,7 @@ fn begin_release(
     let own = Arc::clone(delivery);
     delivery.queue.detach(|_, caller| async move {
         // The write is conditional, so it can be repeated whatever its outcome.
-        repeat_in_outage(&caller, |_| true, || own.release(&release)).await?;
+        repeat_write(&caller, Failure::is_retryable, || own.release(&release)).await?;
         if let Some(lease) = lease {
             lease.registration().forget();
         }

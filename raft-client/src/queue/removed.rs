@@ -4,13 +4,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use raft_common::api::job_queue::{delete_unique_key, unique_key};
-use raft_common::failure::Failure;
+use raft_common::failure::{Failure, FailureReason};
 use raft_common::wait::ProcessLocal;
 use raft_core::kv::job_keys::ITEMS;
 use raft_core::kv::{Attach, Claim, Condition, Operation, Set, Transaction};
 use raft_fork::Process;
 
-use super::settle::repeat_in_outage;
+use super::settle::repeat_write;
 use super::transactions::{nest, text};
 use super::write::{Detached, QueueWrite, TakenJob};
 use super::{Job, Queue};
@@ -52,8 +52,8 @@ impl RemovedJob {
         self.is_settled.store(true, Ordering::SeqCst);
     }
 
-    /// Returns it to its position, unless it was kept or put back. In an outage, that continues in the
-    /// background after this has failed.
+    /// Returns it to its position, unless it was kept or put back. In an outage or a full store, that
+    /// continues in the background after this has failed.
     pub async fn put_back(&self) -> Result<(), Failure> {
         match self.begin_put_back()? {
             Some(write) => write.result().await,
@@ -82,8 +82,12 @@ impl RemovedJob {
         let write = self.queue.detach(|queue, caller| async move {
             let on_timeout = |failure| caller.report(Err(failure));
             let write = || async { queue.transact(&txn, Some(&on_timeout)).await.map(drop) };
-            // A repetition under another sequence number could add the job again after its next delivery.
-            repeat_in_outage(&caller, |failure| !failure.maybe_happened(), write).await
+            let may_repeat = |failure: &Failure| {
+                let is_full = failure.reason == Some(FailureReason::StoreFull);
+                // A repetition under another sequence number could add the job again after its next delivery.
+                (is_full || failure.is_retryable()) && !failure.maybe_happened()
+            };
+            repeat_write(&caller, may_repeat, write).await
         })?;
         Ok(Some(write))
     }

@@ -235,8 +235,8 @@ async fn write_delays(
     Ok(written?.0.succeeded)
 }
 
-/// Repeats a write while the cluster is unavailable, if `may_repeat`. The caller gets the first failure.
-pub(super) async fn repeat_in_outage<F: Future<Output = Result<(), Failure>>>(
+/// Repeats a write while `may_repeat` accepts its failure. The caller gets the first failure.
+pub(super) async fn repeat_write<F: Future<Output = Result<(), Failure>>>(
     caller: &Caller<()>,
     may_repeat: impl Fn(&Failure) -> bool,
     write: impl Fn() -> F,
@@ -244,7 +244,7 @@ pub(super) async fn repeat_in_outage<F: Future<Output = Result<(), Failure>>>(
     let deadline = Instant::now() + OUTCOME_PERIOD;
     loop {
         match write().await {
-            Err(failure) if failure.is_retryable() && may_repeat(&failure) && Instant::now() < deadline => {
+            Err(failure) if may_repeat(&failure) && Instant::now() < deadline => {
                 caller.report(Err(failure));
             }
             written => return written,
