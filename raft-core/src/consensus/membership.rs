@@ -198,11 +198,9 @@ impl Consensus {
         change.state_in(self.configuration())
     }
 
-    /// The leader, if it has appended a configuration without itself. A configuration of an earlier term may
-    /// lack the leader merely because it was added later.
-    pub(crate) fn self_removed_leader(&self) -> Option<&NodeId> {
-        let is_of_this_term = self.log.term_at(self.configurations.index()) == Some(self.term());
-        self.leader().filter(|leader| is_of_this_term && !self.configuration().contains(leader))
+    /// Whether this server has all committed configurations of earlier terms.
+    pub(crate) fn knows_earlier_configurations(&self) -> bool {
+        self.log.term_at(self.commit_index) == Some(self.term())
     }
 
     /// Takes the next step of a membership change, if one is due.

@@ -80,10 +80,13 @@ impl Replica {
     /// leader from now on, including its response.
     fn settle_leader_removals(&mut self) {
         let consensus = &self.consensus;
-        let Some(leader) = consensus.self_removed_leader() else { return };
+        // An outdated configuration may lack the leader merely because it was added later.
+        if !consensus.knows_earlier_configurations() {
+            return;
+        }
         let is_done = |_: &RequestId, forwarded: &mut ForwardedTask| match &forwarded.task {
             Task::Change(change @ (Change::Remove { id: old, .. } | Change::Replace { old, .. })) => {
-                old == leader && consensus.change_state(change) == ChangeState::Done
+                *old == forwarded.to && consensus.change_state(change) == ChangeState::Done
             }
             _ => false,
         };
