@@ -1,16 +1,20 @@
-"""`client export` and `client ttl` with keys whose TTL is replaced or removed meanwhile."""
+"""`client export`, `import` and `ttl` with keys whose TTL is replaced or removed meanwhile."""
 
 import json
+import math
 import subprocess
 import threading
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
+from unittest import mock
 
 import pytest
 from raft_harness import TIMEOUT
+from raft_harness.cli import client_command, run
 from raft_harness.cli_fixtures import Cli
 from raft_harness.process import clean_environment
+from raft_harness.proxy import ThrottlingProxy
 from raft_py import RaftClient
 
 HOUR = 3600
@@ -111,3 +115,26 @@ def test_a_key_that_is_set_all_the_time_is_always_found(client_cli: Cli, store: 
     writer.result()
     assert ttls.count("s\n") == 10
     assert exports.count('"ttl_ms"') == 10
+
+
+@pytest.mark.full
+def test_an_import_succeeds_while_its_keys_are_set_again(client_cli: Cli, store: RaftClient) -> None:
+    sessions = [f"session{n:02}" for n in range(60)]
+    for key in sessions:
+        store.set(key, "old", ttl=HOUR)
+    edited = [record | {"value": "edited"} for record in client_cli.json("export")]
+
+    def set_one_first(request: bytes) -> bytes:
+        if sessions:
+            store.set(sessions.pop(), "new", ttl=HOUR)
+        return request
+
+    with (
+        ThrottlingProxy(client_cli.node.port, math.inf) as proxy,
+        mock.patch.object(proxy, "_changed", set_one_first),
+    ):
+        done = run([*client_command(f"127.0.0.1:{proxy.port}"), "import", "-"], stdin=json.dumps(edited))
+    assert done.code == 0, done.err
+    imported = list(store.items("session"))
+    assert [item.value for item in imported] == ["edited"] * 60
+    assert len({item.revision for item in imported}) == 1

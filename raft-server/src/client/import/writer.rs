@@ -9,8 +9,6 @@ use super::current::{self, CurrentKey};
 use super::summary::{Effect, Summary};
 use crate::client::value_type::ValueType;
 
-/// How often a batch is tried while other clients change its keys, or their leases end.
-const MAX_ATTEMPTS: usize = 8;
 /// Later attempts also write the unchanged records, so that they need no conditions.
 const CONDITIONAL_ATTEMPTS: usize = 4;
 
@@ -25,9 +23,11 @@ enum Existing {
     Write,
 }
 
-/// Writes a batch atomically.
+/// Writes a batch atomically. It retries as long as the leases that it keeps end, because fewer remain each
+/// time.
 pub(super) async fn write<'a>(store: &Store, batch: &'a [Record]) -> Result<Summary<'a>, Failure> {
     let mut attempt = 0;
+    let mut kept_before = usize::MAX;
     loop {
         attempt += 1;
         let existing =
@@ -36,7 +36,11 @@ pub(super) async fn write<'a>(store: &Store, batch: &'a [Record]) -> Result<Summ
         match store.txn(txn).await {
             Ok(response) if response.succeeded => return Ok(summary),
             Ok(_) => {}
-            Err(failure) if failure.code == FailureCode::LeaseNotFound && attempt < MAX_ATTEMPTS => {}
+            Err(failure)
+                if failure.code == FailureCode::LeaseNotFound && summary.kept_leases < kept_before =>
+            {
+                kept_before = summary.kept_leases;
+            }
             Err(failure) => return Err(failure),
         }
     }
