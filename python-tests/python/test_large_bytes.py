@@ -2,6 +2,8 @@
 
 import math
 import os
+import re
+import time
 from collections.abc import Iterator
 from contextlib import ExitStack
 from typing import Any
@@ -79,3 +81,25 @@ def test_a_client_sends_a_large_value_as_it_is(make_cluster: MakeCluster) -> Non
     assert LARGE in b"".join(call.args[0] for call in forward.call_args_list)
     for ttl_ms in ("0", "soon", str(10**15)):
         assert node.http.request("PUT", f"/api/raw/refused?ttl_ms={ttl_ms}", b"value").status == 400
+
+
+@_FULL
+def test_the_wait_for_the_cluster_version_counts_for_the_timeout(make_cluster: MakeCluster) -> None:
+    node = make_cluster(1).start()[0]
+    eventually(lambda: node.status()["level"] >= 10, "the cluster has its version")
+    sent = bytearray()
+
+    def delay_status(request: bytes) -> bytes:
+        if b"/api/status" in request:
+            time.sleep(1)
+        sent.extend(request)
+        return request
+
+    with (
+        ThrottlingProxy(node.port, math.inf) as proxy,
+        mock.patch.object(proxy, "_changed", delay_status),
+        RaftClient([f"127.0.0.1:{proxy.port}"], timeout=30) as client,
+    ):
+        client.set("large", LARGE, ttl=600)
+    (timeout_ms,) = re.findall(rb"/api/raw/large\S*timeout_ms=(\d+)", sent)
+    assert int(timeout_ms) <= 29_000

@@ -7,6 +7,7 @@ use raft_common::api::rows::row_or_null;
 use raft_common::backend::RawWrite;
 use raft_common::failure::{Failure, FailureCode};
 use raft_core::kv::{Attach, Operand};
+use tokio::time::Instant;
 
 use super::lease::millis;
 use super::txn::lock_lost_failure;
@@ -90,7 +91,7 @@ impl Store {
     }
 
     /// For the bindings: as [`Store::set_with`], but faster for a large value. A client's first call also
-    /// asks for the cluster version.
+    /// asks for the cluster version, within its timeout.
     #[doc(hidden)]
     pub async fn set_large(
         &self,
@@ -100,9 +101,11 @@ impl Store {
         if_revision: Option<Revision>,
     ) -> Result<Written, Failure> {
         let write = RawWrite { key, data: data.clone(), ttl_ms: ttl.map(millis).transpose()?, if_revision };
-        if let Some(request) = self.backend.set_raw(write, self.options)
-            && self.supports_extended().await?
-        {
+        let deadline = Instant::now() + self.options.time(self.backend.default_timeout())?;
+        let is_supported = self.supports_extended().await?;
+        let left = deadline.saturating_duration_since(Instant::now());
+        let store = self.with_timeout(left.max(Duration::from_millis(1)));
+        if is_supported && let Some(request) = store.backend.set_raw(write, store.options) {
             match request.await {
                 // The client's addresses may now lead to an older cluster.
                 Err(failure) if failure.code == FailureCode::BadRequest && !failure.maybe_happened() => {}
@@ -110,7 +113,7 @@ impl Store {
             }
         }
         let expected = if_revision.into_iter().map(|revision| Ok(Operand::Revision(revision.0))).collect();
-        self.set_with(key, Value::Bytes(data), SetOptions { ttl, expected, ..SetOptions::default() }).await
+        store.set_with(key, Value::Bytes(data), SetOptions { ttl, expected, ..SetOptions::default() }).await
     }
 
     /// Atomically adds to an integer, and returns the sum. A missing key counts as 0.
