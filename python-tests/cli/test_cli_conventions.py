@@ -4,8 +4,9 @@ import json
 from pathlib import Path
 
 import pytest
-from raft_harness.cli import raft_server, run_client
+from raft_harness.cli import raft_server, run, run_client
 from raft_harness.cluster import Cluster
+from raft_harness.process import server_binary
 
 CLUSTER_ARGUMENTS = ["--election-timeout-min", "1s", "--election-timeout-max", "2s"]
 
@@ -84,3 +85,10 @@ def test_the_json_status_has_every_field_that_the_nodes_send(shared_cluster: Clu
     assert status.keys() >= sent.keys() - {"problems"}
     for view in [*printed["nodes"], *printed["other_members"]]:
         assert "error" in view or view["status"]["readiness"].keys() == sent["readiness"].keys()
+
+
+@pytest.mark.full
+def test_a_node_says_why_it_cannot_start_its_thread() -> None:
+    command = [server_binary(), "solo", "12000", "--single", "--ephemeral"]
+    done = run(command, env={"RUST_MIN_STACK": str(2**60)})
+    assert (done.code, "cannot start a thread" in done.err) == (1, True), done.err

@@ -82,7 +82,7 @@ async fn serve(builder: NodeBuilder, drain_delay: Duration, supervision: Supervi
     let save = SignalReceiver::new(SignalKind::User1).map_err(Failure::usage)?;
     let parent = watch_parent(supervision.exit_with_parent);
     let node = tokio::select! {
-        started = start(builder) => match started {
+        started = start(builder)? => match started {
             Ok(Ok(node)) => node,
             Ok(Err(StartError::Config(error))) => {
                 return Err(Failure::usage(error.message(&SettingNames::FLAGS)));
@@ -130,13 +130,15 @@ async fn serve(builder: NodeBuilder, drain_delay: Duration, supervision: Supervi
 }
 
 /// Starts the node on a separate thread, so that a signal can interrupt the recovery of a long log.
-fn start(builder: NodeBuilder) -> oneshot::Receiver<Result<Node, StartError>> {
+fn start(builder: NodeBuilder) -> Result<oneshot::Receiver<Result<Node, StartError>>, Failure> {
     let (sender, started) = oneshot::channel();
-    // Ignore the error: without the thread the sender is dropped, and the receiver notices.
-    let _ = thread::Builder::new().name("start".into()).spawn(move || {
+    let spawned = thread::Builder::new().name("start".into()).spawn(move || {
         let _ = sender.send(builder.start(Machine::store()));
     });
-    started
+    spawned.map_err(|error| {
+        Failure::general(format!("cannot start a thread: {error}. Raise the limits on processes and memory"))
+    })?;
+    Ok(started)
 }
 
 /// Logs when the node first serves data. Test fixtures for etcd wait for this text.
