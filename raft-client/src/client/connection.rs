@@ -437,7 +437,8 @@ impl Endpoint {
             .map_err(|error| TransportError::NotSent(describe(&error)))?;
         let refusal = Arc::clone(&self.refusal);
         let advice = self.connector.advice;
-        tokio::spawn(async move {
+        // Without the box, an unoptimised build overflows a thread stack of musl's default size.
+        tokio::spawn(Box::pin(async move {
             let ended = match close_mode {
                 CloseMode::Close => connection.await,
                 CloseMode::Reset => connection.without_shutdown().await.map(drop),
@@ -446,7 +447,7 @@ impl Endpoint {
                 tracing::trace!(target: LOG_TARGET, %error, "a connection of the client ended");
                 *refusal.lock() = describe_rejection_with(&error, advice);
             }
-        });
+        }));
         Ok(Http1Connection { http, peer, runtime: Handle::current().id() })
     }
 }
