@@ -327,6 +327,57 @@ def test_a_nested_field_that_changes_at_each_read_keeps_its_stored_value(node: R
     assert node.get("it", model=Bill) == written
 
 
+@dataclass
+class Step:
+    weight: float
+    following: Any = None
+
+
+@dataclass
+class Plan:
+    steps: list[Step]
+    options: dict[str, Any]
+
+    def __post_init__(self) -> None:
+        total = sum(it.weight for it in self.steps)
+        for step, following in zip(self.steps, [*self.steps[1:], None], strict=True):
+            step.weight /= total
+            step.following = following
+        self.options.update(all=self.options, lock=threading.Lock())
+
+
+class CountedPlan(Plan):
+    def __post_init__(self) -> None:
+        super().__post_init__()
+        self.size = len(self.steps)
+
+
+@pytest.mark.parametrize("kind", [Plan, CountedPlan])
+def test_a_post_init_can_link_and_normalize_what_a_dictionary_has_stored(node: RaftNode, kind: Any) -> None:
+    outer = make_dataclass("Box", [("plan", kind)], namespace={"__post_init__": lambda _: None})
+    numbers = random.Random(1)
+    for size in [5] * 20 + [1000]:
+        node["it"] = {"plan": {"steps": [{"weight": numbers.random()} for _ in range(size)], "options": {}}}
+        plan = node.get("it", model=outer).plan
+        assert sum(it.weight for it in plan.steps) == pytest.approx(1)
+        assert plan.steps[0].following is plan.steps[1]
+        assert plan.options["all"] is plan.options
+
+
+@dataclass
+class Settings:
+    values: dict[str, int]
+
+    def __getattr__(self, name: str) -> int:
+        return self.values[name]
+
+
+def test_a_post_init_gets_records_that_forward_attributes(node: RaftNode) -> None:
+    kind = make_dataclass("Box", [("content", Settings)], namespace={"__post_init__": lambda _: None})
+    node["it"] = {"content": {"values": {"port": 1}}}
+    assert node.get("it", model=kind).content.port == 1
+
+
 def test_an_annotation_is_resolved_once_its_module_defines_the_name(node: RaftNode, monkeypatch: Any) -> None:
     @dataclass
     class Route:
