@@ -241,6 +241,21 @@ def test_a_battery_copies_a_long_chain():
     for number in range(3000):
         orders._data[number] = order(number, previous=orders._data.get(number - 1))
     assert orders[2999].previous.previous.number == 2997
+    copies = orders.copy()
+    assert copies[2999].previous is copies[2998] is not orders._data[2998]
+
+
+def test_a_batterys_read_shares_only_a_large_record_outside_its_fields():
+    orders = ReplDict()
+    orders._data[0] = parent = order(0)
+    parent.parts = [order(number, parent=parent, note=order(-1)) for number in range(1000)]
+    parent.index = order(-2, parts=parent.parts[:])
+    orders._data[1] = stored = parent.parts[1]
+    assert orders[1].parent is parent
+    assert orders[1].note is not stored.note
+    whole = orders[0]
+    assert whole.index.parts[-1] is whole.parts[-1] is not parent.parts[-1]
+    assert whole.parts[-1].note is not parent.parts[-1].note
 
 
 @dataclass
