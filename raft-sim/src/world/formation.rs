@@ -221,7 +221,7 @@ impl World {
             self.wipe_host(at);
             match &losses.image {
                 Some((first, image)) if *first == at && self.draw(0, 2) > 0 => self.roll_back(at, image),
-                _ if self.draw(0, 3) == 0 => self.restore_backup(at, intact),
+                _ if self.draw(0, 3) == 0 && self.can_back_up(intact) => self.restore_backup(at, intact),
                 _ => self.faults.count(Fault::Wipe),
             }
             self.nodes[at].resolves_from = self.now + self.draw_millis(MAX_OUTAGE_MILLIS / 2);

@@ -107,6 +107,12 @@ impl World {
         self.list_as_members(&[at]);
     }
 
+    /// A member that is still writing its first snapshot has applied data, but no file with it.
+    pub(super) fn can_back_up(&self, at: usize) -> bool {
+        let log = self.read_log(at);
+        log.snapshot.is_some() || !log.entries.is_empty()
+    }
+
     /// Restores a backup of a member on a stopped host. Its settings stay.
     pub(super) fn restore_backup(&mut self, at: usize, source: usize) {
         self.log_story(|| format!("n{} is restored from a backup of n{}", at + 1, source + 1));
