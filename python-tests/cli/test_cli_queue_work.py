@@ -37,7 +37,7 @@ def queue(client: RaftClient) -> Queue:
 def work(client_cli: Cli, tmp_path: Path) -> Iterator[Work]:
     def start(script: str, *options: str, cli: Cli = client_cli, name: str = "jobs") -> Process:
         command = [*cli.command, "queue", "work", name, *options, "--", "sh", "-c", script]
-        worker = Process(command, tmp_path / "log", tmp_path)
+        worker = Process(command, tmp_path / "log", tmp_path, {"RAFT_ENDPOINTS": cli.node.address})
         stack.callback(worker.kill)
         return worker
 
@@ -203,14 +203,26 @@ def test_a_result_waits_for_space_in_a_full_store(
 
 
 @pytest.mark.full
-def test_a_command_inherits_the_token_file(client_cli: Cli, queue: Queue, tmp_path: Path) -> None:
+def test_a_command_does_not_get_the_workers_token(client_cli: Cli, queue: Queue, tmp_path: Path) -> None:
     queue.put(1)
     (tmp_path / "token").write_text("t" * 32)
-    script = "echo $RAFT_ENDPOINTS $RAFT_TOKEN_FILE $RAFT_TOKEN"
+    script = "echo $RAFT_TOKEN_FILE $RAFT_TOKEN"
     command = [*client_cli.command, "--token-file=token", "queue", "work", "jobs", "--once", "--"]
     worker = Process([*command, "sh", "-c", script], tmp_path / "log", tmp_path, {"RAFT_TOKEN": "o" * 32})
     assert worker.wait() == 0, worker.output()
-    assert worker.output().split() == [client_cli.node.address, str(tmp_path / "token")]
+    assert worker.output().split() == ["o" * 32]
+
+
+@pytest.mark.full
+def test_a_closed_stdout_does_not_excuse_a_command_with_a_result(client_cli: Cli, queue: Queue) -> None:
+    queue.put(1)
+    reader, writer = os.pipe()
+    os.close(reader)
+    options = ["--once", "--max-attempts=1", "--keep-result=1h"]
+    command = [*client_cli.command, "queue", "work", "jobs", *options, "--", "false"]
+    with os.fdopen(writer, "wb") as pipe:
+        subprocess.run(command, stdout=pipe, env=clean_environment(), timeout=TIMEOUT, check=False)
+    assert queue.counts() == QueueCounts(0, 0, 0, 1)
 
 
 @pytest.mark.full

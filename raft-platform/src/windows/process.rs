@@ -102,7 +102,7 @@ pub fn exit_signal(_: ExitStatus) -> Option<i32> {
 
 /// Returns false: only a write shows that a pipe has lost its reader.
 #[must_use]
-pub fn is_output_closed() -> bool {
+pub fn is_output_closed(_output: impl std::io::Write) -> bool {
     false
 }
 

@@ -1,11 +1,10 @@
 //! The access token and the TLS files with which a command connects.
 
-use std::path::{self, PathBuf};
+use std::path::PathBuf;
 
 use clap::Args;
 use raft_common::system::setting_text::{trim_setting, variable};
 use raft_node::client::{ClientTls, Credentials, Token};
-use raft_platform::child::Command;
 
 use crate::failure::Failure;
 use crate::path_expansion;
@@ -50,25 +49,6 @@ impl CredentialArgs {
             None => Token::from_environment(),
         };
         Ok(Credentials { token: token.map_err(Failure::usage)?, tls: self.tls()? })
-    }
-
-    /// Sets the variable of each flag for a command, which may change its directory.
-    pub(super) fn pass_to(&self, command: &mut Command) {
-        if self.token_file.is_some() {
-            // It would override the file.
-            command.env_remove("RAFT_TOKEN");
-        }
-        let flags = [
-            ("RAFT_TOKEN_FILE", &self.token_file),
-            ("RAFT_TLS_CA", &self.tls_ca),
-            ("RAFT_TLS_CERT", &self.tls_cert),
-            ("RAFT_TLS_KEY", &self.tls_key),
-        ];
-        for (name, file) in flags {
-            if let Some(file) = file {
-                command.env(name, path::absolute(file).unwrap_or_else(|_| file.clone()));
-            }
-        }
     }
 
     /// Each flag overrides its variable. Without flags, the client itself reads the variables.

@@ -45,7 +45,6 @@ use raft_node::client::{
     Client, ClientConfig, ClientError, Consistency, Credentials, Value, split_endpoints,
 };
 use raft_node::config::documented_cluster;
-use raft_platform::child::Command;
 
 use args::{ClientCommand, ExportArgs};
 
@@ -61,10 +60,8 @@ pub(crate) fn run(args: ClientArgs) -> Result<(), Failure> {
         return export::from_backup(backup, keys.prefix());
     }
     let client = args.target.client(args.options.timeout(), args.options.consistency())?;
-    let Some(command) = args.command else {
-        return shell::run(crate::runtime()?, client, args.target, args.options);
-    };
-    let work = execute::execute(&client, &args.target, command, args.options, stdio::StdoutKind::Plain);
+    let Some(command) = args.command else { return shell::run(crate::runtime()?, client, args.options) };
+    let work = execute::execute(&client, command, args.options, stdio::StdoutKind::Plain);
     crate::run_to_completion(work).map_err(|failure| {
         failure.exit_if_signal();
         let is_default =
@@ -90,14 +87,6 @@ impl ConnectionArgs {
             Some(_) => Failure::usage(endpoints_error_message(&error, credentials)),
             None => Failure::from(error),
         })
-    }
-
-    /// Makes the clients in a command connect as these flags say.
-    fn pass_to(&self, command: &mut Command) {
-        if let Some(endpoints) = &self.endpoints {
-            command.env("RAFT_ENDPOINTS", endpoints);
-        }
-        self.credentials.pass_to(command);
     }
 }
 

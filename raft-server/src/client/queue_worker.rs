@@ -17,7 +17,6 @@ use raft_platform::process::is_output_closed;
 use raft_platform::process_tree::reap_orphans;
 use tokio::time::timeout;
 
-use super::args::ConnectionArgs;
 use super::job::{FirstSignal, JobExit, reap_background_processes};
 use super::leased_job::{LeasedJob, exit_code, exit_like};
 use super::stdio::{undelivered_key, warn};
@@ -60,9 +59,6 @@ pub(crate) struct WorkArgs {
     /// acknowledges the job
     #[arg(last = true, required = true)]
     command: Vec<String>,
-    /// The command inherits it, so that `queue report` reaches the same cluster.
-    #[arg(skip)]
-    pub(super) connection: Box<ConnectionArgs>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -186,12 +182,18 @@ async fn attempt(
             Err(Setback::Stopped)
         }
         // It would fail for every further job too.
-        Some(_) if is_output_closed() => {
+        Some(_) if cannot_print(arguments) => {
             let failure = Failure::general("stdout or stderr is closed: the remaining jobs stay queued");
             return Err(give_up(job, failure).await);
         }
         Some(JobExit { status, .. }) => Err(Setback::Exit(status)),
     })
+}
+
+/// Whether an output that the command inherits is closed. The worker itself reads a result.
+fn cannot_print(arguments: &WorkArgs) -> bool {
+    let inherits_stdout = arguments.keep_result.is_none();
+    is_output_closed(io::stderr()) || inherits_stdout && is_output_closed(io::stdout())
 }
 
 /// Returns a job to its queue without using an attempt, because the worker itself has failed.
@@ -207,7 +209,6 @@ fn spawn(job: &Job, arguments: &WorkArgs) -> io::Result<LeasedJob> {
     let mut command = Command::new(&arguments.command[0]);
     command.args(&arguments.command[1..]).stdin(Stdio::piped());
     command.env(ID_VARIABLE, job.id()).env("RAFT_JOB_ATTEMPT", job.attempt().to_string());
-    arguments.connection.pass_to(&mut command);
     if arguments.keep_result.is_some() {
         command.stdout(Stdio::piped());
     }
