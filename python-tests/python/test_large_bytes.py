@@ -48,7 +48,7 @@ def test_a_large_value_gets_its_ttl_and_its_condition(store: Any) -> None:
     assert store.keys() == ["a/../é?", "binary \udcff"]
 
 
-@_FULL
+@pytest.mark.full
 def test_touching_a_large_entry_loses_no_concurrent_write(
     store: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -68,7 +68,7 @@ def test_touching_a_large_entry_loses_no_concurrent_write(
     assert run_blocking(cache.get("entry")) == LARGE[1:]
 
 
-@_FULL
+@pytest.mark.full
 def test_a_client_sends_a_large_value_as_it_is(make_cluster: MakeCluster) -> None:
     node = make_cluster(1).start()[0]
     eventually(lambda: node.http.get("/api/status").json()["level"] >= 10, "the cluster has its version")
@@ -83,7 +83,7 @@ def test_a_client_sends_a_large_value_as_it_is(make_cluster: MakeCluster) -> Non
         assert node.http.request("PUT", f"/api/raw/refused?ttl_ms={ttl_ms}", b"value").status == 400
 
 
-@_FULL
+@pytest.mark.full
 def test_the_wait_for_the_cluster_version_counts_for_the_timeout(make_cluster: MakeCluster) -> None:
     node = make_cluster(1).start()[0]
     eventually(lambda: node.status()["level"] >= 10, "the cluster has its version")
