@@ -184,10 +184,10 @@ C = {
     ),
     "lease": Operation(WRITES, lambda node, tag: node.call("lease", tag), requests=3),
     # Unlike Python's, it also reads if the lock is free.
-    "lock": Operation(
-        WRITES | READS, lambda node, tag: node.call("lock", tag, timeout=REQUEST_TIMEOUT), requests=2
+    "lock": Operation(WRITES, lambda node, tag: node.call("lock", tag, timeout=REQUEST_TIMEOUT), requests=2),
+    "job": Operation(
+        WRITES | READS, lambda node, tag: node.call("job", tag, timeout=REQUEST_TIMEOUT), requests=3
     ),
-    "job": Operation(WRITES, lambda node, tag: node.call("job", tag, timeout=REQUEST_TIMEOUT), requests=3),
     "info": Operation(STATUS, lambda node, _: node.call("info")),
 }
 
