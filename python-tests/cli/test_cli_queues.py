@@ -4,6 +4,7 @@ import json
 import pickle
 from collections.abc import Iterator
 from pathlib import Path
+from queue import Empty
 from typing import Any
 
 import pytest
@@ -64,6 +65,18 @@ def test_all_failed_jobs_are_retried_or_discarded(client_cli: Cli, client: RaftC
     assert counts(client_cli) == {"mail": (500, 0, 0, 0)}
     assert "no queue mial" in client_cli.run("queue", "retry", "mial", "--all").err
     assert [client_cli.run("queue", "discard", "mail", *rest).code for rest in ([], ["1", "--all"])] == [2, 2]
+
+
+@pytest.mark.full
+def test_a_crashed_job_is_shown_beside_a_failed_job_with_its_id(client_cli: Cli, client: RaftClient) -> None:
+    queue = Queue(client, "mail", max_attempts=1)
+    job_id = queue.put("crashed")
+    client.txn([], [Key(f"mail/attempts/{job_id}").set(1), Key(f"mail/failed/{job_id}").set("imported")])
+    with pytest.raises(Empty):
+        queue.claim(0)
+    assert [job["preview"] for job in client_cli.json("queue")["failed_jobs"]] == ['"crashed"', '"imported"']
+    assert client_cli.json("queue", "retry", "mail", "--all")["count"] == 2
+    assert [queue.get(0), queue.get(0)] == ["imported", "crashed"]
 
 
 def test_the_keys_of_a_nested_queue_are_not_failed_jobs(client_cli: Cli, client: RaftClient) -> None:

@@ -6,7 +6,7 @@ use std::time::Duration;
 use raft_common::api::job_queue::{ERRORS, PROGRESS, RESULTS, delete_unique_key};
 use raft_common::backend::OUTCOME_PERIOD;
 use raft_common::failure::{Failure, FailureCode};
-use raft_core::kv::job_keys::{ATTEMPTS, CLAIMS, DUE, FAILED, ID_DIGITS, ITEMS};
+use raft_core::kv::job_keys::{ATTEMPTS, CLAIMS, DUE, FAILED, ITEMS, renamed_id};
 use raft_core::kv::{Attach, Condition, Delay, ListingContent, Operand, Operation, Set, Transaction, Value};
 use tokio::time::{Instant, sleep};
 
@@ -174,7 +174,7 @@ impl<Q: QueueAccess> Delivery<Q> {
                 return Ok(false);
             }
             if earlier.as_ref().is_some_and(|earlier| earlier.value.as_ref() != Some(value)) {
-                return self.fail_as(&format!("{id:.ID_DIGITS$}-{token}"), 0, error).await;
+                return self.fail_as(&renamed_id(id, *token), 0, error).await;
             }
             replaced = earlier.map_or(0, |earlier| earlier.revision.0);
         }

@@ -93,12 +93,14 @@ pub fn is_current_progress(lease: Option<LeaseId>, claim_lease: Option<LeaseId>)
     lease.is_some() && lease == claim_lease
 }
 
-/// Splits the key of a job into the queue's name, the folder and the ID, if a put can have chosen that ID.
+/// Splits the key of a job into the queue's name, the folder and the ID, if a put or a failure can have chosen
+/// that ID.
 #[must_use]
 pub fn split_key(key: &str) -> Option<(&str, &'static str, &str)> {
     let (start, id) = key.split_at(split_id(key.as_bytes())?.0.len());
     let parts = JOB_FOLDERS.into_iter().find_map(|folder| Some((start.strip_suffix(folder)?, folder, id)));
-    parts.filter(|(queue, ..)| id.len() == ID_DIGITS || unique_key(queue, id).is_some())
+    let is_renamed = id[ID_DIGITS..].strip_prefix('-').is_some_and(|token| token.parse::<u64>().is_ok());
+    parts.filter(|(queue, ..)| id.len() == ID_DIGITS || is_renamed || unique_key(queue, id).is_some())
 }
 
 /// Returns the transaction that removes a failed job, if it still has this revision. With `retry_value`, the

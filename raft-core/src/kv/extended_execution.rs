@@ -67,7 +67,7 @@ impl Store {
             if queue.put_in == Branch::chosen(chosen.succeeded) {
                 put = self.expand_put(index, queue, &mut budget)?;
             }
-            claim = self.expand_claim(queue, chosen.operations());
+            claim = self.expand_claim(index, queue, chosen.operations());
         }
         // An ID that a client has written can be too long for one of the other folders.
         if !claim.operations.iter().all(Operation::has_valid_key) {

@@ -1,18 +1,19 @@
 //! Chooses the jobs that a claim takes, and expands it into operations.
 
 use alloc::collections::BTreeSet;
-use alloc::string::ToString as _;
+use alloc::string::{String, ToString as _};
 use alloc::vec::Vec;
 
 use bytes::Bytes;
 
 use super::extended_transaction::{Claim, ClaimedJob, QueueRequest};
-use super::job_keys::{ATTEMPTS, CLAIMED, CLAIMS, DUE, FAILED, ITEMS, job_key};
+use super::job_keys::{ATTEMPTS, CLAIMED, CLAIMS, DUE, FAILED, ITEMS, job_key, renamed_id};
 use super::keys::Keys;
 use super::operation::{Attach, Effect, Operation};
 use super::store::Store;
 use super::value::Value;
 use super::work::RESULT_WORK;
+use crate::types::LogIndex;
 
 /// A claim visits no further job once the values have this many bytes.
 const MAX_BYTES: usize = 1 << 20;
@@ -30,6 +31,7 @@ impl Store {
     /// Chooses the jobs and operations of a claim that follows the `given` operations. It changes nothing.
     pub(super) fn expand_claim<'a>(
         &self,
+        index: LogIndex,
         queue: &QueueRequest,
         given: impl Iterator<Item = &'a Operation>,
     ) -> ExpandedClaim {
@@ -46,7 +48,7 @@ impl Store {
             if keys.iter().any(|key| changed.contains(key)) {
                 break;
             }
-            let [item_key, claim_key, attempts_key, failed_key, due_key] = keys;
+            let [item_key, claim_key, attempts_key, mut failed_key, due_key] = keys;
             let Some(item) = self.stored(&item_key) else { break };
             let value = item.item().value;
             let attempt = self.deliveries(&attempts_key) + 1;
@@ -54,6 +56,16 @@ impl Store {
             let is_alone = claim.max_attempts.is_some() && attempt > 1 && !has_failed;
             if is_alone && !expanded.claimed.is_empty() {
                 break;
+            }
+            let is_renamed =
+                has_failed && self.stored(&failed_key).is_some_and(|it| it.item().value != value);
+            if is_renamed {
+                let renamed = renamed_id(&String::from_utf8_lossy(id), index.0);
+                failed_key = job_key(&queue.name, FAILED, renamed.as_bytes());
+                // The next claim chooses another ID.
+                if self.stored(&failed_key).is_some() || changed.contains(&failed_key) {
+                    break;
+                }
             }
             bytes += value.len();
             let operations = &mut expanded.operations;
@@ -75,7 +87,7 @@ impl Store {
             } else {
                 expanded.claimed.push(ClaimedJob { id, value, attempt, created: item.created, lease: None });
             }
-            if is_alone {
+            if is_alone || is_renamed {
                 break;
             }
         }

@@ -53,6 +53,13 @@ pub fn job_id(number: u64) -> String {
     format!("{number:0ID_DIGITS$}")
 }
 
+/// Returns the ID of a job that fails while another failed job has its own, as after an import. `token` is
+/// the revision of its claim.
+#[must_use]
+pub fn renamed_id(id: &str, token: u64) -> String {
+    format!("{id:.ID_DIGITS$}-{token}")
+}
+
 /// Returns the key of a job in a folder.
 #[must_use]
 pub fn job_key(queue: &[u8], folder: &str, id: &[u8]) -> Bytes {

@@ -278,6 +278,23 @@ fn a_redelivered_job_is_claimed_alone_and_fails_after_its_last_attempt() {
 }
 
 #[test]
+fn a_job_that_fails_in_a_claim_replaces_only_its_copy() {
+    let mut server = Server::new();
+    let ids = server.put(2);
+    for (id, imported) in ids.iter().zip(["1", "2"]) {
+        server.write(vec![set(&key("attempts", *id), "1"), set(&key("failed", *id), imported)]);
+    }
+    let renamed = |revision| format!("{}-{revision}", key("failed", ids[1]));
+    let first_claim = server.index + 2;
+    server.write(vec![set(&renamed(first_claim), "3")]);
+    assert_eq!(server.send(claim(1, TTL, Some(1))).failed, [bytes(&job_id(ids[0]))]);
+    assert_eq!(server.send(claim(1, TTL, Some(1))).failed, [bytes(&job_id(ids[1]))]);
+    let keys = [key("failed", ids[0]), key("failed", ids[1]), renamed(first_claim), renamed(first_claim + 1)];
+    assert_eq!(keys.map(|key| server.value(&key)), ["1", "2", "3", "1"].map(|value| Some(json(value))));
+    assert_eq!(server.counts(), [0, 0, 0]);
+}
+
+#[test]
 fn a_claim_is_bounded_in_jobs_bytes_and_work() {
     let mut server = Server::new();
     server.send(put(vec![delayed(); 2000]));
