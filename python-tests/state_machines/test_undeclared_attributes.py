@@ -138,22 +138,42 @@ def test_a_hash_that_a_record_caches_is_left_out():
     assert vars(*restored(seat)) == {"row": "a"}
 
 
-def test_a_frozen_set_that_would_hash_an_incomplete_record_fails_the_snapshot():
-    (it,) = restored(order(1, group=frozenset([Seat("b")])))
-    assert Seat("b") in it.group
-    with pytest.raises(SnapshotFailure, match="use a set"):
-        restored(order(1, friend=Friend("a")))
-
-
 @dataclass
 class Friend:
-    name: str = ""
+    name: tuple = ()
 
     def __post_init__(self):
         self.group = frozenset([self])
 
     def __hash__(self):
         return hash(self.name)
+
+
+@dataclass
+class Member:
+    def __hash__(self):
+        return hash(bool(self.group))
+
+
+def test_records_can_refer_to_each_other_through_frozen_sets():
+    first = Friend(("a", Kind.GIFT, Seat("a")))
+    second = Friend(("b", frozenset("b")))
+    first.group = second.group = frozenset([first, second])
+    orders = ReplDict()
+    orders._data[1] = stored = Order(1, [first])
+    for it in (orders[1], *restored(stored)):
+        (friend,) = it.parts
+        assert friend is not first
+        assert friend.group == first.group
+        assert all(other.group is friend.group for other in friend.group)
+
+
+def test_a_hash_that_depends_on_such_a_set_fails_the_snapshot():
+    member = Member()
+    member.group = True
+    member.group = frozenset([member])
+    with pytest.raises(SnapshotFailure, match="use a set"):
+        restored(order(1, member=member))
 
 
 class Outside:
