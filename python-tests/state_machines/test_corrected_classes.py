@@ -3,7 +3,6 @@
 import re
 import shutil
 from dataclasses import dataclass
-from pathlib import Path
 
 import pytest
 from raft_harness import eventually
@@ -187,9 +186,14 @@ def test_the_advice_for_a_journal_of_0_8_keeps_the_data(tmp_path, monkeypatch, s
             assert all(latest(it["shop"]).items for it in cluster.objects.values())
         cluster.restart_all(shop=CorrectedShop)
         advice = "If the earlier code cannot take a snapshot, .*? delete (.*?) and restart, on each node"
-        for n in range(size):
-            found = eventually(lambda n=n: re.search(advice, str(cluster.nodes[n].explain())), "it halts")
-            shutil.rmtree(Path(found[1]))
+        # First read the advice of all nodes, because the first corrected node can heal the others.
+        directories = {
+            n: eventually(lambda node=node: re.search(advice, str(node.explain())), "it halts")[1]
+            for n, node in cluster.nodes.items()
+        }
+        for n, directory in directories.items():
+            cluster.nodes[n].stop()
+            shutil.rmtree(directory)
             cluster.deploy(n, shop=CorrectedShop)
         for n in range(size):
             cluster.await_ready(n)
