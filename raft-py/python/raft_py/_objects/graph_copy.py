@@ -8,7 +8,7 @@ from collections import defaultdict
 from enum import Enum
 from typing import Any
 
-from raft_py._models import is_pydantic
+from raft_py._models import is_record
 from raft_py._objects.class_registry import ClassRegistry, is_encodable_class, model_state
 from raft_py._objects.collections_codec import CollectionsCodec
 from raft_py._objects.graph_decoder import GraphDecoder
@@ -30,17 +30,13 @@ def copy_graph(value: Any) -> Any:
     return _Decoder(graph, classes, encoder.shared, is_snapshot=False).build()
 
 
-def _is_record(kind: type) -> bool:
-    return hasattr(kind, "__dataclass_fields__") or is_pydantic(kind)
-
-
 def _parts_of(value: Any, *, only_fields: bool, limit: int | None = None) -> list[Any]:
     """Returns the first items of a container, or the attributes of an instance."""
     kind: Any = type(value)
     if kind in _COLLECTIONS:
         items = itertools.chain(value, value.values()) if isinstance(value, dict) else value
         return list(itertools.islice(items, limit))
-    if not _is_record(kind) and (
+    if not is_record(kind) and (
         only_fields or not _is_copied_class(kind) or is_replicated(kind) or issubclass(kind, Enum)
     ):
         return []
@@ -96,7 +92,7 @@ class _Encoder(GraphEncoder):
         return True
 
     def _split(self, value: Any) -> list[Any]:
-        is_outside = id(value) not in self._copied and _is_record(type(value))
+        is_outside = id(value) not in self._copied and is_record(type(value))
         if not is_outside or self._include(value, is_outside=True):
             with contextlib.suppress(TypeError):
                 return super()._split(value)
