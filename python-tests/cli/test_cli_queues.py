@@ -75,7 +75,8 @@ def test_a_crashed_job_is_shown_beside_a_failed_job_with_its_id(client_cli: Cli,
     with pytest.raises(Empty):
         queue.claim(0)
     assert [job["preview"] for job in client_cli.json("queue")["failed_jobs"]] == ['"crashed"', '"imported"']
-    assert client_cli.json("queue", "retry", "mail", "--all")["count"] == 2
+    for job in queue.failed():
+        client_cli.ok("queue", "retry", "mail", job.id.lstrip("0"))
     assert [queue.get(0), queue.get(0)] == ["imported", "crashed"]
 
 

@@ -38,7 +38,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use raft_common::api::job_queue::unique_key;
+use raft_common::api::job_queue::is_assigned_id;
 use raft_common::failure::Failure;
 use raft_common::job_waits::QueueWaits;
 use raft_core::kv::job_keys::{is_job_id, job_id};
@@ -284,7 +284,7 @@ pub fn parse_id(id: &str) -> Result<String, Failure> {
     let padded = digits.parse().ok().map(|number| job_id(number) + suffix);
     let invalid =
         || Failure::bad_request(format!("{id:?} is not the ID of a job: pass what put() has returned"));
-    padded.filter(|padded| suffix.is_empty() || unique_key("", padded).is_some()).ok_or_else(invalid)
+    padded.filter(|padded| is_assigned_id(padded)).ok_or_else(invalid)
 }
 
 impl fmt::Debug for Queue {

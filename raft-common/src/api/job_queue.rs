@@ -93,14 +93,20 @@ pub fn is_current_progress(lease: Option<LeaseId>, claim_lease: Option<LeaseId>)
     lease.is_some() && lease == claim_lease
 }
 
-/// Splits the key of a job into the queue's name, the folder and the ID, if a put or a failure can have chosen
-/// that ID.
+/// Whether a put or a failure can have chosen a job's ID, to judge by what follows its number.
+#[must_use]
+pub fn is_assigned_id(id: &str) -> bool {
+    let token = id.get(ID_DIGITS..).and_then(|suffix| suffix.strip_prefix('-'));
+    let is_renamed = token.is_some_and(|token| token.parse::<u64>().is_ok());
+    id.len() == ID_DIGITS || is_renamed || unique_key("", id).is_some()
+}
+
+/// Splits the key of a job into the queue's name, the folder and the ID, if that [`is_assigned_id`].
 #[must_use]
 pub fn split_key(key: &str) -> Option<(&str, &'static str, &str)> {
     let (start, id) = key.split_at(split_id(key.as_bytes())?.0.len());
     let parts = JOB_FOLDERS.into_iter().find_map(|folder| Some((start.strip_suffix(folder)?, folder, id)));
-    let is_renamed = id[ID_DIGITS..].strip_prefix('-').is_some_and(|token| token.parse::<u64>().is_ok());
-    parts.filter(|(queue, ..)| id.len() == ID_DIGITS || is_renamed || unique_key(queue, id).is_some())
+    parts.filter(|_| is_assigned_id(id))
 }
 
 /// Returns the transaction that removes a failed job, if it still has this revision. With `retry_value`, the
