@@ -365,6 +365,37 @@ def test_a_post_init_can_link_and_normalize_what_a_dictionary_has_stored(node: R
 
 
 @dataclass
+class Task:
+    name: str
+    weight: float
+
+    def __post_init__(self) -> None:
+        self.projects: list[Any] = []
+
+
+@dataclass
+class Project:
+    tasks: list[Task]
+
+    def __post_init__(self) -> None:
+        total = sum(it.weight for it in self.tasks)
+        for task in self.tasks:
+            task.weight /= total
+            task.projects.append(self)
+
+
+def test_a_post_init_that_normalizes_links_its_parts_once(node: RaftNode) -> None:
+    numbers = random.Random(1)
+    for _ in range(20):
+        tasks = [Task(name, numbers.random()) for name in "abcde"]
+        node["new"] = {"tasks": [{"name": it.name, "weight": it.weight} for it in tasks]}
+        node["normalized"] = Project(tasks)
+        for key in ("new", "normalized"):
+            project = node.get(key, model=Project)
+            assert [list(map(id, it.projects)) for it in project.tasks] == [[id(project)]] * 5
+
+
+@dataclass
 class Settings:
     values: dict[str, int]
 
