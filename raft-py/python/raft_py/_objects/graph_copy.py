@@ -73,23 +73,31 @@ class _Encoder(GraphEncoder):
         """The parts that are known to be copied, by their IDs."""
         self.shared: dict[Any, Any] = {}
         """The parts that are not copied, by their IDs."""
+        self._following: dict[int, list[Any]] = {}
+        """What each value outside the fields leads to, by its ID. Many records can refer to one container."""
         self._include(root, is_outside=False)
 
     def _include(self, start: Any, *, is_outside: bool) -> bool:
         """Adds what a value leads to, unless it is outside the fields and too large."""
         found = [start]
         parts = {}
-        limit = _MAX_OUTSIDE_VALUES + len(self._copied) * 2 if is_outside else None
         for value in found:  # The list grows meanwhile.
             if type(value) in CONSTANTS or id(value) in parts:
                 continue
             parts[id(value)] = value
-            following = _parts_of(value, only_fields=not is_outside, limit=limit)
-            found += [it for it in following if id(it) not in self._copied]
+            found += self._outside_parts_of(value) if is_outside else _parts_of(value, only_fields=True)
             if is_outside and len(found) > _MAX_OUTSIDE_VALUES:
                 return False
         self._copied |= parts
         return True
+
+    def _outside_parts_of(self, value: Any) -> list[Any]:
+        if id(value) not in self._following:
+            limit = _MAX_OUTSIDE_VALUES + len(self._copied) * 2
+            parts = _parts_of(value, only_fields=False, limit=limit)
+            uncopied = [it for it in parts if id(it) not in self._copied]
+            self._following[id(value)] = uncopied[:_MAX_OUTSIDE_VALUES]
+        return self._following[id(value)]
 
     def _split(self, value: Any) -> list[Any]:
         is_outside = id(value) not in self._copied and is_record(type(value))
