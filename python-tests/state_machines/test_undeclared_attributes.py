@@ -21,6 +21,7 @@ from raft_harness.generated_states import GeneratedState, describe
 from raft_harness.process import REPOSITORY
 from raft_harness.seeds import seed
 from raft_py import BadRequestError, ConfigError, replicated
+from raft_py._objects import graph_copy
 from raft_py._objects.codec import Codec
 from raft_py._objects.machine_host import MachineHost, SnapshotFailure
 from raft_py._objects.on_disk import OnDisk, OnDiskHost
@@ -151,14 +152,16 @@ class Friend:
 
 @dataclass
 class Member:
+    group = None
+
     def __hash__(self):
         return hash(bool(self.group))
 
 
 def test_records_can_refer_to_each_other_through_frozen_sets():
-    first = Friend(("a", Kind.GIFT, Seat("a")))
-    second = Friend(("b", frozenset("b")))
-    first.group = second.group = frozenset([first, second])
+    first = Friend(("a", Seat("a"), frozenset([Kind.GIFT, third := Friend()])))
+    second = Friend(("b", first))
+    first.group = second.group = third.group = frozenset([first, second])
     orders = ReplDict()
     orders._data[1] = stored = Order(1, [first])
     for it in (orders[1], *restored(stored)):
@@ -166,6 +169,16 @@ def test_records_can_refer_to_each_other_through_frozen_sets():
         assert friend is not first
         assert friend.group == first.group
         assert all(other.group is friend.group for other in friend.group)
+
+
+def test_such_records_can_get_a_new_field():
+    before = make_dataclass("Peer", ["name"], unsafe_hash=True)
+    after = make_dataclass("Peer", ["name", ("tags", tuple, field(default_factory=tuple))], unsafe_hash=True)
+    host = MachineHost(shop_of(before))
+    host.machine.orders.append(peer := before("a"))
+    peer.group = frozenset([peer])
+    MachineHost(edited := shop_of(after)).restore(host.snapshot())
+    assert after("a") in edited.orders[0].group
 
 
 def test_a_hash_that_depends_on_such_a_set_fails_the_snapshot():
@@ -276,6 +289,21 @@ def test_a_batterys_read_shares_only_a_large_record_outside_its_fields():
     whole = orders[0]
     assert whole.index.parts[-1] is whole.parts[-1] is not parent.parts[-1]
     assert whole.parts[-1].note is not parent.parts[-1].note
+
+
+def test_a_battery_scans_a_large_container_outside_its_fields_once(monkeypatch):
+    scanned = []
+    parts_of = graph_copy._parts_of
+    monkeypatch.setattr(
+        graph_copy, "_parts_of", lambda it, **kw: scanned.append(id(it)) or parts_of(it, **kw)
+    )
+    orders = ReplDict()
+    customers = []
+    for number in range(600):
+        customers.append(order(number, all=customers))
+        orders._data[number] = order(number, customer=customers[-1])
+    assert len(orders.copy()) == 600
+    assert scanned.count(id(customers)) == 1
 
 
 @dataclass
