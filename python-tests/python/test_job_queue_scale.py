@@ -123,11 +123,11 @@ def test_a_job_wakes_few_of_the_idle_consumers(node: RaftNode, method: str) -> N
         for _ in range(20):
             pool.submit(consume, Queue(stack.enter_context(connect(node)), "jobs", ttl=UNRENEWED_TTL))
         wait_for_waiters(node, 20)
-        _, before = cost(node)
+        before = cost(node)
         for n in range(20):
             Queue(node, "jobs").put(n)
             assert received.get(timeout=60) == n
-        assert cost(node)[1] - before <= 6 * 20
+        assert max(now - then for now, then in zip(cost(node), before, strict=True)) <= 6 * 20
     assert node.keys() == ["jobs/last"]
 
 
