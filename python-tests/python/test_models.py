@@ -370,10 +370,11 @@ class Task:
     weight: float
 
     def __post_init__(self) -> None:
-        self.projects: list[Any] = []
+        self.projects: set[Any] = set()
+        self.before: list[Task] = []
 
 
-@dataclass
+@dataclass(eq=False)
 class Project:
     tasks: list[Task]
 
@@ -381,7 +382,8 @@ class Project:
         total = sum(it.weight for it in self.tasks)
         for task in self.tasks:
             task.weight /= total
-            task.projects.append(self)
+            task.projects.add(self)
+            task.before.append(self.tasks[0])
 
 
 def test_a_post_init_that_normalizes_links_its_parts_once(node: RaftNode) -> None:
@@ -392,7 +394,8 @@ def test_a_post_init_that_normalizes_links_its_parts_once(node: RaftNode) -> Non
         node["normalized"] = Project(tasks)
         for key in ("new", "normalized"):
             project = node.get(key, model=Project)
-            assert [list(map(id, it.projects)) for it in project.tasks] == [[id(project)]] * 5
+            assert all(it.projects == {project} for it in project.tasks)
+            assert [list(map(id, it.before)) for it in project.tasks] == [[id(project.tasks[0])]] * 5
 
 
 @dataclass
