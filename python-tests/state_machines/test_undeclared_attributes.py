@@ -171,6 +171,49 @@ def test_records_can_refer_to_each_other_through_frozen_sets():
         assert all(other.group is friend.group for other in friend.group)
 
 
+@dataclass
+class Role:
+    rights: set
+
+    def __hash__(self):
+        return hash(frozenset(self.rights))
+
+
+@pytest.mark.parametrize("right", [Kind.GIFT, ("read", 1), Seat("a")], ids=repr)
+def test_the_member_of_a_frozen_set_can_hash_its_set(right):
+    (it,) = restored(order(1, roles=frozenset([Role({right})])))
+    assert Role({right}) in it.roles
+
+
+@dataclass
+class Line:
+    order: Order
+
+    def __hash__(self):
+        return hash(self.order.number)
+
+
+class Cell:
+    def __init__(self, *position):
+        self.neighbours = frozenset()
+        self.position = position
+
+    def __hash__(self):
+        return hash(self.position)
+
+
+def test_the_member_of_a_frozen_set_can_hash_its_parent_or_a_later_attribute():
+    cells = Cell(0, 1), Cell(1, 1)
+    cells[0].neighbours = frozenset(cells[1:])
+    cells[1].neighbours = frozenset(cells[:1])
+    stored = order(1, cell=cells[0])
+    stored.lines = frozenset([Line(stored)])
+    (it,) = restored(stored)
+    assert Line(it) in it.lines
+    (neighbour,) = it.cell.neighbours
+    assert it.cell in neighbour.neighbours
+
+
 def test_such_records_can_get_a_new_field():
     before = make_dataclass("Peer", ["name"], unsafe_hash=True)
     after = make_dataclass("Peer", ["name", ("tags", tuple, field(default_factory=tuple))], unsafe_hash=True)
