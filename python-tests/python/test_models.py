@@ -3,6 +3,7 @@
 import asyncio
 import random
 import threading
+import uuid
 from collections.abc import Iterator
 from dataclasses import dataclass, make_dataclass
 from datetime import UTC, date, datetime
@@ -396,6 +397,58 @@ def test_a_post_init_that_normalizes_links_its_parts_once(node: RaftNode) -> Non
             project = node.get(key, model=Project)
             assert all(it.projects == {project} for it in project.tasks)
             assert [list(map(id, it.before)) for it in project.tasks] == [[id(project.tasks[0])]] * 5
+
+
+@dataclass
+class Position:
+    number: int = 0
+    invoice_id: str | None = None
+
+    def __eq__(self, other: Any) -> bool:
+        return self.number == other.number
+
+    __hash__ = None
+
+
+@dataclass
+class Invoice:
+    positions: list[Position]
+    id: str | None = None
+
+    def __post_init__(self) -> None:
+        self.id = self.id or uuid.uuid4().hex
+        for it in self.positions:
+            it.invoice_id = self.id
+
+
+class OwningInvoice(Invoice):
+    def __post_init__(self) -> None:
+        super().__post_init__()
+        for it in self.positions:
+            assert not hasattr(it, "invoice")
+            it.invoice = self
+
+
+class NumberingInvoice(Invoice):
+    def __post_init__(self) -> None:
+        for it in self.positions:
+            it.number += 1
+            it.invoice = self
+
+
+@pytest.mark.parametrize("kind", [Invoice, OwningInvoice])
+@pytest.mark.parametrize("stored", [{}, {"id": None}])
+def test_a_post_init_can_pass_a_new_id_to_its_parts(node: RaftNode, kind: Any, stored: Any) -> None:
+    node["it"] = {"positions": [{}], **stored}
+    invoice = node.get("it", model=kind)
+    assert invoice.positions[0].invoice_id == invoice.id
+
+
+def test_a_part_that_keeps_its_stored_value_keeps_its_links_too(node: RaftNode) -> None:
+    node["it"] = NumberingInvoice([Position()])
+    invoice = node.get("it", model=NumberingInvoice)
+    assert invoice.positions[0].number == 1
+    assert invoice.positions[0].invoice is invoice
 
 
 @dataclass
