@@ -179,7 +179,12 @@ class Role:
         return hash(frozenset(self.rights))
 
 
-@pytest.mark.parametrize("right", [Kind.GIFT, ("read", 1), Seat("a")], ids=repr)
+@dataclass(unsafe_hash=True)
+class RefusalError(Exception):
+    code: int
+
+
+@pytest.mark.parametrize("right", [Kind.GIFT, ("read", 1), Seat("a"), RefusalError(1)], ids=repr)
 def test_the_member_of_a_frozen_set_can_hash_its_set(right):
     (it,) = restored(order(1, roles=frozenset([Role({right})])))
     assert Role({right}) in it.roles
