@@ -6,7 +6,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use raft_core::consensus::Consensus;
 use raft_core::entry::Payload;
 use raft_core::message::Message;
 use raft_core::replica::{Action, Observation, Replica, Role, Token};
@@ -43,7 +42,7 @@ pub(crate) struct Callers {
 struct AbandonedWrite {
     /// Several attempts can have equal commands. Each has its own buffer, whose address identifies it.
     data: Bytes,
-    /// Whether it may have been sent earlier, in a message that waits until the server's term is durable.
+    /// Whether it may have been sent earlier, in a message that waits for the server's disk.
     may_be_held: bool,
 }
 
@@ -53,7 +52,8 @@ impl Callers {
     }
 
     /// Checks that a turn has neither forwarded nor appended an abandoned write.
-    fn check_abandoned(&mut self, consensus: &Consensus, actions: &[Action], is_syncing: bool) {
+    fn check_abandoned(&mut self, replica: &Replica, actions: &[Action]) {
+        let consensus = replica.consensus();
         let id = consensus.id();
         for action in actions {
             if let Action::Send { message: Message::Forward { command, .. }, .. } = action {
@@ -74,7 +74,7 @@ impl Callers {
             }
         }
         self.last_entry = (log.last_term(), log.last_index());
-        if !is_syncing {
+        if !replica.has_held_messages() {
             self.abandoned.values_mut().for_each(|write| write.may_be_held = false);
         }
     }
@@ -105,7 +105,7 @@ impl World {
         let node = &mut self.nodes[at];
         // An empty buffer has no address of its own.
         if node.pending_requests.contains(&token) && !data.is_empty() {
-            let may_be_held = node.syncing_since.is_some();
+            let may_be_held = node.replica.as_ref().is_some_and(Replica::has_held_messages);
             node.callers.abandoned.insert(token, AbandonedWrite { data, may_be_held });
         }
     }
@@ -125,9 +125,7 @@ impl World {
     pub(super) fn check_callers(&mut self, at: usize, actions: &[Action]) {
         let node = &mut self.nodes[at];
         let replica = node.replica.as_ref().expect("it is up");
-        let is_syncing =
-            node.syncing_since.is_some() || actions.iter().any(|action| matches!(action, Action::Disk(_)));
-        node.callers.check_abandoned(replica.consensus(), actions, is_syncing);
+        node.callers.check_abandoned(replica, actions);
         let now = node.clock.read(self.now);
         self.coverage.delayed_responses += node.callers.check_delayed(replica, actions, now);
     }
