@@ -8,7 +8,6 @@ from collections import defaultdict
 from enum import Enum
 from typing import Any
 
-from raft_py._models import is_record
 from raft_py._objects.class_registry import ClassRegistry, is_encodable_class, model_state
 from raft_py._objects.collections_codec import CollectionsCodec
 from raft_py._objects.graph_decoder import GraphDecoder
@@ -16,6 +15,7 @@ from raft_py._objects.graph_encoder import GraphEncoder
 from raft_py._objects.graph_types import CONSTANTS, CONTAINERS, OBJECT
 from raft_py._objects.record_layout import is_plain_class, layout_of
 from raft_py._objects.replicated_members import is_replicated
+from raft_py._records import is_record
 
 _COLLECTIONS = frozenset({*CONTAINERS.values(), tuple, frozenset})
 _MAX_OUTSIDE_VALUES = 500

@@ -6,8 +6,8 @@ from types import GenericAlias
 from typing import TYPE_CHECKING, Any, get_args, get_origin
 from weakref import finalize
 
-from raft_py._models import field_types
 from raft_py._objects.class_registry import is_encodable_class
+from raft_py._records import field_types
 
 __all__ = ["Generic", "K", "T", "class_of", "copy_type_arguments", "type_arguments"]
 
