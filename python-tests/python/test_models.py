@@ -5,8 +5,8 @@ import random
 import threading
 import uuid
 from collections.abc import Iterator
-from dataclasses import dataclass, make_dataclass
-from datetime import UTC, date, datetime
+from dataclasses import dataclass, field, make_dataclass
+from datetime import UTC, date, datetime, timedelta
 from decimal import Decimal
 from typing import Annotated, Any
 
@@ -442,6 +442,61 @@ def test_a_post_init_can_pass_a_new_id_to_its_parts(node: RaftNode, kind: Any, s
     node["it"] = {"positions": [{}], **stored}
     invoice = node.get("it", model=kind)
     assert invoice.positions[0].invoice_id == invoice.id
+
+
+@pytest.mark.parametrize("position", [{}, {"invoice_id": ""}])
+def test_a_post_init_that_only_fills_in_its_parts_runs_once(node: RaftNode, position: Any) -> None:
+    numbers = iter("123")
+    id_field = "id", str, field(init=False, default_factory=lambda: next(numbers))
+    kind = make_dataclass("NumberedInvoice", [id_field], bases=(Invoice,))
+    node["it"] = {"positions": [position]}
+    invoices = [node.get("it", model=kind) for _ in range(3)]
+    assert [it.id + it.positions[0].invoice_id for it in invoices] == ["11", "22", "33"]
+
+
+@dataclass
+class Connection:
+    host: str
+    timeout: Any = 30
+
+    def __post_init__(self) -> None:
+        self.host = self.host.rstrip("/")
+        self.timeout = timedelta(seconds=self.timeout)
+
+
+@pytest.mark.parametrize("stored", [{}, {"timeout": 0}])
+def test_a_post_init_can_normalize_a_field_and_convert_a_default(node: RaftNode, stored: Any) -> None:
+    node["it"] = {"host": "db/", **stored}
+    assert node.get("it", model=Connection) == Connection("db", **stored)
+
+
+@dataclass
+class Ranking:
+    tasks: list[Task]
+
+    def __post_init__(self) -> None:
+        self.tasks = sorted(self.tasks, key=lambda it: it.weight)[::-1]  # Each call reverses the ties.
+
+
+def test_a_post_init_that_reorders_ties_still_sorts(node: RaftNode) -> None:
+    node["it"] = written = Ranking([Task("a", 1), Task("b", 1)])
+    assert node.get("it", model=Ranking) == written
+    written.tasks.append(Task("c", 9))
+    node["it"] = written
+    assert node.get("it", model=Ranking).tasks[0].name == "c"
+
+
+class LimitedPrices(Prices):
+    def __post_init__(self) -> None:
+        if self.amounts[0] > 100_000:
+            raise ValueError("too much")
+        self.amounts[0] *= 100
+
+
+def test_a_list_is_not_converted_twice_if_a_third_conversion_fails(node: RaftNode) -> None:
+    node["it"] = LimitedPrices([50])
+    with pytest.raises(ValueError, match="too much"):
+        node.get("it", model=LimitedPrices)
 
 
 def test_a_part_that_keeps_its_stored_value_keeps_its_links_too(node: RaftNode) -> None:

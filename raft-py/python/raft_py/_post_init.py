@@ -118,6 +118,11 @@ def _is_equal(first: Any, second: Any, is_close: Callable[[Any, Any], bool] = op
     return True
 
 
+def _is_first_change(stored: Any, value: Any) -> bool:
+    """Whether a part got another type, or was filled in. That cannot have happened before the write."""
+    return type(stored) is not type(value) or (type(stored) is str and not stored)
+
+
 def _is_renormalized(one: Any, other: Any) -> bool:
     """Whether repeated normalization explains a difference. It can round numbers, and reorder items."""
     kind = type(one) if type(one) is type(other) else None
@@ -138,12 +143,7 @@ def _summary(item: Any) -> str:
 def _unstable_fields(value: Any, stored: dict[str, Any], new_parts: _NewParts) -> list[str]:
     """Returns the stored fields that `__post_init__` changes at each call, as it did before the write."""
     fields = {it.name: getattr(value, it.name) for it in dataclasses.fields(value) if it.name in stored}
-    # A conversion to another type cannot have happened before the write.
-    changed = [
-        name
-        for name, it in fields.items()
-        if type(it) is type(stored[name]) and not _is_equal(it, stored[name])
-    ]
+    changed = [name for name, it in fields.items() if not _is_equal(stored[name], it, _is_first_change)]
     if not changed:
         return []
     unstable = []
@@ -153,8 +153,8 @@ def _unstable_fields(value: Any, stored: dict[str, Any], new_parts: _NewParts) -
         if _is_equal(first, second):
             continue
         is_stable = _is_equal(first, second, _is_renormalized)
-        # What was stored as a dictionary may still need its first normalization.
-        if can_restore and (not is_stable or _is_equal(fields[name], stored[name], _is_renormalized)):
+        # A stored value that the second call returns is normalized already.
+        if can_restore and (not is_stable or _is_equal(second, stored[name])):
             unstable.append(name)
         elif not is_stable:
             raise ValueError(
@@ -172,6 +172,7 @@ def _build_twice(kind: Any, new_parts: _NewParts, names: list[str]) -> dict[str,
         parts = new_parts()
     finally:
         _is_trial.reset(token)
+    containers = {name: parts[name].copy() for name in names if type(parts[name]) in (list, dict)}
     once = _construct(kind, parts)
     changed = {name: getattr(once, name) for name in names}
     first = _copied(changed)
@@ -179,9 +180,9 @@ def _build_twice(kind: Any, new_parts: _NewParts, names: list[str]) -> dict[str,
     try:
         twice = _construct(kind, parts | filled | changed)
     except Exception:
-        if any(it is not parts[name] for name, it in changed.items()):
-            raise
-        return {}  # It may refuse records that have an owner already.
+        if _is_equal(parts | containers, parts | changed):  # It changed only what lies deeper.
+            return {}  # It may refuse records that have an owner already.
+        twice = _construct(kind, parts | changed)  # It may refuse a default that it has converted.
     return {name: (first[name], getattr(twice, name)) for name in names}
 
 
