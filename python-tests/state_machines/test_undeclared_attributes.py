@@ -173,7 +173,7 @@ def test_records_can_refer_to_each_other_through_frozen_sets():
 
 @dataclass
 class Role:
-    rights: set
+    rights: set | dict
 
     def __hash__(self):
         return hash(frozenset(self.rights))
@@ -188,6 +188,15 @@ class RefusalError(Exception):
 def test_the_member_of_a_frozen_set_can_hash_its_set(right):
     (it,) = restored(order(1, roles=frozenset([Role({right})])))
     assert Role({right}) in it.roles
+
+
+@pytest.mark.parametrize("right", [Kind.GIFT, ("read", 1), Seat("a")], ids=repr)
+def test_a_member_can_hash_the_keys_of_a_dictionary_whose_values_lead_back(right):
+    role = Role({right: (grant := Order(2))})
+    grant.roles = {role}
+    (it,) = restored(order(1, role=role, roles=frozenset([role])))
+    assert it.role in it.roles
+    assert it.role in it.role.rights[right].roles
 
 
 @dataclass
