@@ -219,7 +219,33 @@ class Prices:
         self.amounts = [it * 100 for it in self.amounts]
 
 
-@pytest.mark.parametrize("value", [Price(3), Trail([]), Prices([3])])
+class Offer(BaseModel):
+    price: float
+
+
+@dataclass
+class Cart:
+    offers: list[Offer]
+
+    def __post_init__(self) -> None:
+        for it in self.offers:
+            it.price = round(it.price * 100)
+
+
+_SHUFFLER = random.Random(1)
+
+
+@dataclass
+class Deck:
+    cards: list[int]
+
+    def __post_init__(self) -> None:
+        _SHUFFLER.shuffle(self.cards)
+
+
+@pytest.mark.parametrize(
+    "value", [Price(3), Trail([]), Prices([3]), Cart([Offer(price=5.5)]), Deck(list(range(52)))]
+)
 def test_a_field_that_changes_at_each_read_keeps_its_stored_value(node: RaftNode, value: Any) -> None:
     node["it"] = value
     assert node.get("it", model=type(value)) == value

@@ -118,9 +118,8 @@ def _is_equal(first: Any, second: Any, is_close: Callable[[Any, Any], bool] = op
     return True
 
 
-def _is_first_change(stored: Any, value: Any) -> bool:
-    """Whether a part got another type, or was filled in. That cannot have happened before the write."""
-    return type(stored) is not type(value) or (type(stored) is str and not stored)
+def _was_blank(stored: Any, _: Any) -> bool:
+    return stored is None or (type(stored) is str and not stored)
 
 
 def _is_renormalized(one: Any, other: Any) -> bool:
@@ -143,7 +142,12 @@ def _summary(item: Any) -> str:
 def _unstable_fields(value: Any, stored: dict[str, Any], new_parts: _NewParts) -> list[str]:
     """Returns the stored fields that `__post_init__` changes at each call, as it did before the write."""
     fields = {it.name: getattr(value, it.name) for it in dataclasses.fields(value) if it.name in stored}
-    changed = [name for name, it in fields.items() if not _is_equal(stored[name], it, _is_first_change)]
+    # A field cannot have got another type before the write, and a blank part cannot have been filled in.
+    changed = [
+        name
+        for name, it in fields.items()
+        if type(it) is type(stored[name]) and not _is_equal(stored[name], it, _was_blank)
+    ]
     if not changed:
         return []
     unstable = []
@@ -153,8 +157,10 @@ def _unstable_fields(value: Any, stored: dict[str, Any], new_parts: _NewParts) -
         if _is_equal(first, second):
             continue
         is_stable = _is_equal(first, second, _is_renormalized)
-        # A stored value that the second call returns is normalized already.
-        if can_restore and (not is_stable or _is_equal(second, stored[name])):
+        alternates = _is_equal(second, stored[name])
+        is_random = not _is_equal(first, fields[name])
+        # Otherwise the stored value may still need its first normalization.
+        if can_restore and (not is_stable or alternates or is_random):
             unstable.append(name)
         elif not is_stable:
             raise ValueError(
