@@ -199,6 +199,17 @@ def test_a_member_can_hash_the_keys_of_a_dictionary_whose_values_lead_back(right
     assert it.role in it.role.rights[right].roles
 
 
+@pytest.mark.parametrize("collection", [set, dict.fromkeys])
+def test_a_key_can_hash_a_set_that_leads_back(collection):
+    seats = [Friend(name) for name in "ab"]
+    roles = [Role({seat}) for seat in seats]
+    for seat in seats:
+        seat.roles = collection(roles)
+    (it,) = restored(order(1, roles=roles))
+    for (seat,) in (role.rights for role in it.roles):
+        assert seat.roles == collection(it.roles)
+
+
 @dataclass
 class Line:
     order: Order
