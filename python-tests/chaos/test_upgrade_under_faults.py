@@ -9,13 +9,12 @@ import pytest
 from raft_harness import Cluster, Process, eventually
 from raft_harness.celery_site import Site
 from raft_harness.cluster import if_reachable
-from raft_harness.releases import previous_package, previous_server
+from raft_harness.releases import PREVIOUS_CLUSTER_VERSION, previous_package, previous_server
 from raft_harness.seeds import seed
 from raft_harness.web_servers import kill_group
 from raft_py import Queue, QueueCounts, RaftClient
 
 PATIENCE = 180
-OLD_CLUSTER_VERSION = 9
 NEW_CLUSTER_VERSION = 10
 CELERY_SETTINGS = (
     "task_acks_late=True, task_reject_on_worker_lost=True, broker_transport_options={'claim_ttl': 5}"
@@ -168,7 +167,7 @@ def test_no_job_is_lost_and_no_lock_has_two_holders(tmp_path: Path) -> None:
             programs = Programs(site, cluster.endpoints)
             programs.wait_for_progress()
             for node in cluster:
-                wait_for_cluster_version(cluster, OLD_CLUSTER_VERSION)
+                wait_for_cluster_version(cluster, PREVIOUS_CLUSTER_VERSION)
                 programs.kill_one_of_each_role()
                 programs.wait_for_progress()
                 node.kill()

@@ -1,4 +1,4 @@
-"""The previous release let a node with `--single` gain voters. Such a cluster keeps them in an upgrade."""
+"""Releases before 0.13.0 let a node with `--single` gain voters. Such a cluster keeps them in an upgrade."""
 
 from pathlib import Path
 
@@ -9,15 +9,19 @@ from raft_harness.releases import PREVIOUS_VERSION, previous_server
 
 
 class GrownNode(Node):
-    """The first node has `--single`, and the others join it."""
+    """Once the cluster has its voters, the first node has `--single`, and the others join it."""
 
     def command(self) -> list[str | Path]:
+        if not self.cluster.has_grown:
+            return super().command()
         first = self.cluster[0]
         members = ["--single"] if self is first else ["--join", first.address]
         return [self.binary or server_binary(), self.node_id, str(self.port), *members]
 
 
 class GrownCluster(Cluster):
+    has_grown = False
+
     def _make_nodes(self, size: int) -> list[Node]:
         return [GrownNode(self, f"node_{n}", port) for n, port in enumerate(free_ports(size))]
 
@@ -39,6 +43,10 @@ def test_a_cluster_whose_first_node_has_single_keeps_its_voters(
     cluster = make_cluster(kind=GrownCluster)
     for node in cluster:
         node.binary = previous_server()
+    wait_for_three_voters(cluster)
+    cluster.has_grown = True
+    for node in cluster:
+        assert node.stop() == 0
     wait_for_three_voters(cluster)
     assert {node.status()["version"] for node in cluster} == {PREVIOUS_VERSION}
     cluster[0].set_eventually("before", 0)

@@ -16,13 +16,12 @@ from raft_harness.cli import raft_server
 from raft_harness.cluster import Node, if_reachable
 from raft_harness.namespaces import PORT, NamespaceCluster, NamespaceNode
 from raft_harness.process import server_binary
-from raft_harness.releases import previous_server
+from raft_harness.releases import PREVIOUS_CLUSTER_VERSION, previous_server
 from raft_harness.tls import Certificates, TlsCluster, TlsNode
 from raft_harness.waiting import eventually
 
 # Three members, three spare hosts, and three for staging.
 HOSTS = 9
-PREVIOUS_CLUSTER_VERSION = 8
 TIMEOUT = 120
 
 
