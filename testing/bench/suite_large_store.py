@@ -62,7 +62,7 @@ class Request:
     label: str
     send: Callable[[Store], bool]
     counterpart: str | None = None
-    rounds: int = 1
+    rounds: int = 5
 
 
 def delete_over_grpc(store: Store) -> bool:
@@ -111,14 +111,16 @@ REQUESTS = [
     Request(LEASES, lambda store: store.grpc("Lease/LeaseLeases")),
     Request("`/api/leases`", lambda store: store.http("/api/leases"), LEASES),
     Request("HashKV", lambda store: store.grpc("Maintenance/HashKV")),
-    Request("a backup", backup, rounds=5),
-    Request(DELETE, delete_over_grpc),
-    Request("the same in `/api/txn`", delete_over_http, DELETE),
+    Request("a backup", backup),
+    # A second round of these would find nothing to remove.
+    Request(DELETE, delete_over_grpc, rounds=1),
+    Request("the same in `/api/txn`", delete_over_http, DELETE, rounds=1),
     Request(
         "revoking a lease with 100,000 keys",
         lambda store: store.grpc("Lease/LeaseRevoke", encode({1: SHARED_LEASE})),
+        rounds=1,
     ),
-    Request("a compaction", compact),
+    Request("a compaction", compact, rounds=1),
 ]
 
 
@@ -236,4 +238,4 @@ ROWS = [
     *(Row(one.label, f"… write p99 beside {one.label}", "ms", one.counterpart) for one in REQUESTS),
 ]
 
-WORKLOADS = [Workload("large-store", measure, ROWS, seconds=500)]
+WORKLOADS = [Workload("large-store", measure, ROWS, seconds=950)]
