@@ -1,5 +1,9 @@
 //! CRC-32C, which detects changes to stored or sent data, and CRC-64/XZ, which tells commands apart.
 
+// A feature cannot remove a dependency, and Cargo warns of an unused one.
+#[cfg(feature = "std")]
+use crc as _;
+
 pub(crate) fn checksum(bytes: &[u8]) -> u32 {
     checksum_of([bytes])
 }
