@@ -105,6 +105,6 @@ def test_its_figures_are_those_of_the_benchmarks_to_two_digits() -> None:
     prose = "\n".join(line for line in readme.splitlines() if line not in rows)
     syncs = {round(int(micros) / 1000, 1) for micros in re.findall(r"disk sync (\d+) µs", benchmarks)}
     assert [(float(number), unit) for number, unit in figures(prose)] == [
-        (sync, " ms") for sync in sorted(syncs)
+        (sync, " ms") for sync in sorted({min(syncs), max(syncs)})
     ]
     assert len(figures(readme)) <= 10

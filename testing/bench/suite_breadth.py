@@ -67,4 +67,4 @@ FRAMEWORKS = (
     "channels-redis",
 )
 NEEDS = ("raft_py", *SERVERS, *NEEDS_REDIS, *FRAMEWORKS, "gevent")
-WORKLOADS = [Workload("breadth", measure, [], 420, paired=True, baseline=PEER, needs=NEEDS, report=report)]
+WORKLOADS = [Workload("breadth", measure, [], 950, paired=True, baseline=PEER, needs=NEEDS, report=report)]

@@ -238,4 +238,4 @@ ROWS = [
     *(Row(one.label, f"… write p99 beside {one.label}", "ms", one.counterpart) for one in REQUESTS),
 ]
 
-WORKLOADS = [Workload("large-store", measure, ROWS, seconds=950)]
+WORKLOADS = [Workload("large-store", measure, ROWS, seconds=1400)]
